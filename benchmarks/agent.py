@@ -13,7 +13,7 @@ from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from pvefleet.agent.installation import UNIT
-from pvefleet.facts.black_box import FOLDER
+from pvefleet.facts.agent.black_box import FOLDER
 
 _PERIOD = 300.0
 _TICKS = 20

@@ -15,7 +15,7 @@ from benchmarks.other_tools import short_temp_directory
 from benchmarks.plan import Plan
 from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import Sample
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.node import CommandResult, Node, Outcome
@@ -26,7 +26,7 @@ from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.corosync import COROSYNC
+from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fanout import fan_out
 from tests.support.in_memory.world import World

@@ -8,8 +8,9 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from pvefleet.facts import cluster, recording
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts import cluster
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.replay import recording
 
 
 def main() -> None:

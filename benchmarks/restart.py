@@ -12,7 +12,7 @@ from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from parsers import corosync_conf
-from pvefleet.cluster.timers import configured_timers, derive_timeouts
+from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts
 from pvefleet.corosync.restart_corosync import RestartCorosync, RestartPremise
 
 _TASK = "cluster.restart-corosync"

@@ -55,9 +55,9 @@ def measure(lab: Lab, directory: Path, plan: Plan) -> Results:
 
 def _script() -> bytes:
     from pvefleet.facts.cluster import script_for_sections
-    from pvefleet.facts.guests import GUESTS
-    from pvefleet.facts.ha import HA
-    from pvefleet.facts.replication import REPLICATION
+    from pvefleet.facts.guests.listing import GUESTS
+    from pvefleet.facts.guests.replication import REPLICATION
+    from pvefleet.facts.pve.ha import HA
 
     return script_for_sections(GUESTS, HA, REPLICATION).script.encode()
 

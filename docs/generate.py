@@ -30,10 +30,10 @@ from pvefleet.agent.report import AgentReport, AlertTestReport
 from pvefleet.app.completion_scripts import CompletionReport
 from pvefleet.app.help.emergency_and_explain import EmergencyReport, ExplainReport
 from pvefleet.certificates.report import AcmeReport, CertificatesReport
-from pvefleet.cluster.run import PlanReport, RunNoteReport, RunReport, ShownRun
-from pvefleet.cluster.run_list import RunListReport
-from pvefleet.cluster.timeline import TimelineReport
-from pvefleet.cluster.totem import Applies
+from pvefleet.cluster.quorum.totem import Applies
+from pvefleet.cluster.runs.list_report import RunListReport
+from pvefleet.cluster.runs.report import PlanReport, RunNoteReport, RunReport, ShownRun
+from pvefleet.cluster.runs.timeline import TimelineReport
 from pvefleet.core.evidence import EvidenceReport
 from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.stored_names import kind_name
@@ -44,8 +44,8 @@ from pvefleet.diagnosis.logs.report import LogsReport
 from pvefleet.diagnosis.reboot_cause.report import RebootCauseReport
 from pvefleet.evidence.power import PowerReport
 from pvefleet.facts.cluster import assemble
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.recording import load
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.replay.recording import load
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.report import GuestListReport
 from pvefleet.ha.recover_report import RecoverReport

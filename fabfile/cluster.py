@@ -68,7 +68,7 @@ def nodes(c):
     Node ID, state, votes, quorum, addresses, version, uptime, clock and guests.
     Exit codes: as for cluster.status, ignoring corosync links.
     """
-    from pvefleet.facts.guests import GUESTS
+    from pvefleet.facts.guests.listing import GUESTS
     from pvefleet.facts.isolation import ISOLATION
     from pvefleet.status.reports import nodes_report
 
@@ -82,8 +82,8 @@ def links(c):
     Shows the state that the source node reports, with addresses and MTU.
     Exit codes: as for cluster.status, for links and membership only.
     """
-    from pvefleet.facts.corosync import REACH
     from pvefleet.facts.isolation import ISOLATION
+    from pvefleet.facts.quorum.corosync import REACH
     from pvefleet.status.reports import links_report
 
     return links_report(c.fleet.facts(REACH, ISOLATION))

@@ -17,7 +17,7 @@ def certs(c):
       pvefleet cluster.certs
     """
     from pvefleet.certificates.checks import certificates_report
-    from pvefleet.facts.certificates import CERTIFICATES
+    from pvefleet.facts.pve.certificates import CERTIFICATES
 
     return certificates_report(c.fleet.facts(CERTIFICATES))
 
@@ -93,8 +93,8 @@ def acme_status(c):
       pvefleet cluster.acme-status
     """
     from pvefleet.certificates.acme_checks import acme_report
-    from pvefleet.facts.acme import ACME
-    from pvefleet.facts.certificates import CERTIFICATES
+    from pvefleet.facts.pve.acme import ACME
+    from pvefleet.facts.pve.certificates import CERTIFICATES
 
     return acme_report(c.fleet.facts(ACME, CERTIFICATES))
 

@@ -20,8 +20,8 @@ def corosync(c):
       pvefleet cluster.corosync
     """
     from pvefleet.corosync.checks import corosync_report
-    from pvefleet.facts.corosync import SETTINGS
-    from pvefleet.facts.ha import HA
+    from pvefleet.facts.pve.ha import HA
+    from pvefleet.facts.quorum.corosync import SETTINGS
 
     return corosync_report(c.fleet.facts(HA, SETTINGS))
 

@@ -13,7 +13,7 @@ def rules(c):
     A node affinity rule can be strict; a resource affinity rule always is.
     Exit codes: as for ha.status, counting only rules and unreadable sources.
     """
-    from pvefleet.facts.ha import HA
+    from pvefleet.facts.pve.ha import HA
     from pvefleet.ha.checks import ha_rules_report
 
     return ha_rules_report(c.fleet.facts(HA))
@@ -28,7 +28,7 @@ def groups(c):
     preferred: with priorities 1,2,3, guests run on the third node.
     Exit codes: as for ha.status, counting only groups and unreadable sources.
     """
-    from pvefleet.facts.ha import HA
+    from pvefleet.facts.pve.ha import HA
     from pvefleet.ha.checks import ha_groups_report
 
     return ha_groups_report(c.fleet.facts(HA))

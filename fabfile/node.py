@@ -344,7 +344,7 @@ def check_db(c):
 
       pvefleet node.check-db pve02
     """
-    from pvefleet.facts.database_check import DATABASE_CHECK
+    from pvefleet.facts.database.check import DATABASE_CHECK
     from pvefleet.recovery.database.report import database_report
 
     return database_report(c.fleet.facts(DATABASE_CHECK), [target.name for target in c.fleet.targets])

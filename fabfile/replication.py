@@ -42,7 +42,7 @@ def list_(c):
     Shows source, target, schedule and its meaning, rate limit and comment.
     Exit codes: as replication.status, but only the configuration is checked.
     """
-    from pvefleet.facts.replication import REPLICATION
+    from pvefleet.facts.guests.replication import REPLICATION
     from pvefleet.replication.job_list import replication_list
 
     return replication_list(c.fleet.facts(REPLICATION))

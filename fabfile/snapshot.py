@@ -263,7 +263,7 @@ def config(c, guest, name, diff=False):
 
       pvefleet snapshot.config 100 before-upgrade --diff
     """
-    from pvefleet.facts.guest_configs import GUEST_CONFIGS
+    from pvefleet.facts.guests.configs import GUEST_CONFIGS
     from pvefleet.snapshots.config import snapshot_config
 
     return snapshot_config(c.fleet.facts(GUEST_CONFIGS), guest, name, diff=diff)

@@ -24,8 +24,8 @@ from pvefleet.app.library import call_task, find_task
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.operator_task import OperatorTask, mount_tasks
 from pvefleet.app.scope import CLUSTER_VARIABLE, default_cluster, with_default_cluster
-from pvefleet.cluster.run import PlanReport, RunReport
-from pvefleet.cluster.run_list import RunListReport
+from pvefleet.cluster.runs.list_report import RunListReport
+from pvefleet.cluster.runs.report import PlanReport, RunReport
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
 from pvefleet.fleet.bundled import import_bundled
 from pvefleet.fleet.environment import current_environment

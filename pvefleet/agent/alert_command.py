@@ -22,8 +22,8 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, Undelivered, UsageError
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.alerts import ALERTS_DIRECTORY, SETTINGS_FILE, WAIVERS_FILE, Channel
-from pvefleet.facts.backups import CACHED_BACKUP_LIST
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE, WAIVERS_FILE, Channel
+from pvefleet.facts.backup.backups import CACHED_BACKUP_LIST
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.check import check_report, checked_sections

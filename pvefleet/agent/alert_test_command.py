@@ -22,7 +22,7 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.facts.alerts import SETTINGS_FILE, Channel
+from pvefleet.facts.agent.alerts import SETTINGS_FILE, Channel
 from pvefleet.fleet.fleet import Fleet
 
 _SECONDS = 75.0

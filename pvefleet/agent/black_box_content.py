@@ -6,23 +6,23 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from pvefleet.core.fingerprint import is_in_another_cluster
-from pvefleet.facts.black_box import BLACK_BOX, LastGuest, LastReplica, LastSeen
-from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts.agent.black_box import BLACK_BOX, LastGuest, LastReplica, LastSeen
+from pvefleet.facts.boot.next_boot import NEXT_BOOT
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.corosync import REACH, SETTINGS
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.held_run import RUNS
-from pvefleet.facts.machine_states import MACHINE_STATES
-from pvefleet.facts.next_boot import NEXT_BOOT
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.pve.certificates import CERTIFICATES
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import REACH, SETTINGS
+from pvefleet.facts.runs.held_run import RUNS
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.guests.backup.restore_tests import is_test_guest
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.real_state import machine_state
-from pvefleet.guests.restore_tests import is_test_guest
 
 SECTIONS = (
     *(BLACK_BOX, SETTINGS, REACH, RUNS, NEXT_BOOT, HEALTH),

@@ -15,7 +15,7 @@ from pvefleet.agent.alerts.settings_file import FILE_NAME, read_settings_file
 from pvefleet.core.formatting import count
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.remote_files import run_script
-from pvefleet.facts.alerts import (
+from pvefleet.facts.agent.alerts import (
     ALERTS_DIRECTORY,
     CHANNELS_FILE,
     METRICS_LINK,

@@ -29,7 +29,7 @@ from pvefleet.app.registry import view_of
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.facts.black_box import KEY_COMMENT_PREFIX
+from pvefleet.facts.agent.black_box import KEY_COMMENT_PREFIX
 from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.views.present import present_plan

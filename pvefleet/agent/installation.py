@@ -8,9 +8,9 @@ from pvefleet.access.prepare.local_key import DROP_IN, KEYS_DIR
 from pvefleet.agent.alerts.shared_state import RUNTIME_DIRECTORY
 from pvefleet.agent.schedule import ONLY_MEMBERS, if_due_script
 from pvefleet.engine.guard import BASE
-from pvefleet.facts.alerts import ALERTS_DIRECTORY, REMOVE_METRICS
-from pvefleet.facts.black_box import FOLDER, KEY_COMMENT_PREFIX, UNIT
-from pvefleet.facts.last_shutdown import MARKER_FILE, StartState
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, REMOVE_METRICS
+from pvefleet.facts.agent.black_box import FOLDER, KEY_COMMENT_PREFIX, UNIT
+from pvefleet.facts.runs.last_shutdown import MARKER_FILE, StartState
 
 PROGRAM = "/usr/local/sbin/pvefleet"
 _KEYS = f"{KEYS_DIR}/authorized_keys.root"

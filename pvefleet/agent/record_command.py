@@ -8,15 +8,16 @@ from collections.abc import Callable, Sequence
 
 from pvefleet.agent import black_box_content, black_box_on_node
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
-from pvefleet.cluster.overload import is_unread_due_to_load
+from pvefleet.cluster.nodes.overload import is_unread_due_to_load
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import size
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts import peers, recording
-from pvefleet.facts.black_box import FOLDER, PEERS
+from pvefleet.facts import peers
+from pvefleet.facts.agent.black_box import FOLDER, PEERS
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.replay import recording
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.node_runtime.programs import python_program
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 from pvefleet.agent.alerts.decision import CHECK_INTERVAL
 from pvefleet.agent.alerts.outbox import RETRY_IS_DUE
 from pvefleet.agent.alerts.shared_state import RUNTIME_DIRECTORY
-from pvefleet.facts.alerts import SETTINGS_FILE
-from pvefleet.facts.black_box import FOLDER, KEY_COMMENT_PREFIX
-from pvefleet.facts.last_shutdown import MARKER_FILE, StartState
+from pvefleet.facts.agent.alerts import SETTINGS_FILE
+from pvefleet.facts.agent.black_box import FOLDER, KEY_COMMENT_PREFIX
+from pvefleet.facts.runs.last_shutdown import MARKER_FILE, StartState
 from pvefleet.node_runtime.scripts import shell_script
 
 _CONF = "/etc/corosync/corosync.conf"

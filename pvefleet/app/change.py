@@ -21,10 +21,10 @@ from pvefleet.app.next_commands import (
 from pvefleet.app.other_clusters import OtherClusters
 from pvefleet.app.polling import TimedFacts, observe
 from pvefleet.app.registry import view_of
-from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.identity import require_matching_identity
-from pvefleet.cluster.node_standing import without_unjoined_nodes
-from pvefleet.cluster.run import PlanReport, RunEvent, RunReport
+from pvefleet.cluster.nodes.standing import without_unjoined_nodes
+from pvefleet.cluster.quorum import expected_votes as expected
+from pvefleet.cluster.runs.report import PlanReport, RunEvent, RunReport
 from pvefleet.core.advice import Hint, pvefleet_step, run_next
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import program_name
@@ -35,7 +35,7 @@ from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.evidence.liveness_monitor import LivenessMonitor, Monitored
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Reads
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.fleet.environment import Environment

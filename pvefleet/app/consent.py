@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pvefleet.cluster.run import PlanReport
+from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.core.confirmation import same_confirmation
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import in_parentheses

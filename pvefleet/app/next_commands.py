@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from pvefleet.cluster.run import PlanReport, RunReport
+from pvefleet.cluster.runs.report import PlanReport, RunReport
 from pvefleet.core.advice import manual_step, next_steps, pvefleet_step, suggest
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed

@@ -25,7 +25,7 @@ from pvefleet.fleet.environment import Environment, current_environment, expand_
 from pvefleet.fleet.fleet import Fleet
 
 if TYPE_CHECKING:
-    from pvefleet.facts.recording import RecordedOptions
+    from pvefleet.facts.replay.recording import RecordedOptions
 
 _WORKSTATION_PROGRAM = "fab" if PROGRAM in ("fab", "inv", "invoke", "python3 -m invoke") else NAME
 """The program that connects over SSH, for an operator who started the one that runs tasks locally."""
@@ -98,7 +98,7 @@ def recorded_fleet(environment: Environment, options: Mapping[str, Any]) -> Flee
         return replay_fleet(environment, Path(options["replay"])) if options.get("replay") else None
     if other := next((name for name in ("replay", "record", "watch") if options.get(name)), ""):
         raise UsageError(f"--offline cannot be combined with --{other}", hint=f"omit --{other}")
-    from pvefleet.facts import offline
+    from pvefleet.facts.replay import offline
     from pvefleet.views.present import present_note
 
     path = expand_path(options["offline"])
@@ -110,7 +110,7 @@ def recorded_fleet(environment: Environment, options: Mapping[str, Any]) -> Flee
 
 def replay_fleet(environment: Environment, directory: Path) -> Fleet:
     """Return a fleet without connections that reads a recording, with the targets and inventory recorded in it."""
-    from pvefleet.facts.recording import recorded_options
+    from pvefleet.facts.replay.recording import recorded_options
 
     return _fleet_as_recorded(environment, recorded_options(directory), directory)
 

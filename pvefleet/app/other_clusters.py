@@ -11,9 +11,9 @@ from pvefleet.evidence.build_evidence import build_site_evidence
 from pvefleet.evidence.checks import evaluate_other_site
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.node import Node, Outcome
-from pvefleet.facts import qnetd
-from pvefleet.facts.memberships import EVIDENCE
-from pvefleet.facts.qnetd import QNETD, QnetdFacts, QnetdSide
+from pvefleet.facts.quorum import qnetd
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.quorum.qnetd import QNETD, QnetdFacts, QnetdSide
 from pvefleet.facts.section import Login, Reads, Section
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
@@ -88,7 +88,7 @@ def _observe_once(
     statements: Mapping[str, OperatorStatement],
     qnetd_address: str,
 ) -> ClusterFacts:
-    from pvefleet.cluster import expected_votes as expected
+    from pvefleet.cluster.quorum import expected_votes as expected
 
     began = fleet.environment.monotonic()
     facts = read_without_evidence(fleet, reads, qnetd_address)
@@ -133,7 +133,7 @@ def _proofs(
     fleet: Fleet, facts: ClusterFacts, monitor: LivenessMonitor, statements: Mapping[str, OperatorStatement]
 ) -> tuple[Proof, ...]:
     """Return the evidence for each offline node. Blocks until all observers have checked for signs of life."""
-    from pvefleet.cluster import expected_votes as expected
+    from pvefleet.cluster.quorum import expected_votes as expected
     from pvefleet.evidence.checks import evaluate_evidence
     from pvefleet.evidence.command import gather_evidence, required_level
 

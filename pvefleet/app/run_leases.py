@@ -8,7 +8,7 @@ from typing import Any
 from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.consent import require_consent
 from pvefleet.app.stored_run import stored_lanes
-from pvefleet.cluster.run import RunNoteReport
+from pvefleet.cluster.runs.report import RunNoteReport
 from pvefleet.core.advice import Hint, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement, off_statement
@@ -21,7 +21,7 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_report import first_titles
 from pvefleet.engine.split_brain import find_split_brain
-from pvefleet.facts.run_storage import RUN_STORAGE
+from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.fleet.fleet import Fleet
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.app.run_review import discard_text
-from pvefleet.cluster.run import PlanReport, RunNoteReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunNoteReport, RunReport, RunState
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused

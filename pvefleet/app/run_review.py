@@ -12,8 +12,8 @@ from pvefleet.app.change import ChangeOptions
 from pvefleet.app.consent import confirm_plan, require_consent
 from pvefleet.app.registry import view_of
 from pvefleet.app.stored_run import stored_procedure, stored_summary
-from pvefleet.cluster.fired_timers import closing_fix
-from pvefleet.cluster.run import PlanReport, RunState
+from pvefleet.cluster.runs.fired_timers import closing_fix
+from pvefleet.cluster.runs.report import PlanReport, RunState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import count, in_parentheses, listed

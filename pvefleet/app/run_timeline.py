@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pvefleet.app.change import run_context_for
 from pvefleet.app.runs import run_details, select_run
-from pvefleet.cluster.run import RunNoteReport
-from pvefleet.cluster.timeline import NodeQuorum, QuorumPeriod, TimelineReport
+from pvefleet.cluster.runs.report import RunNoteReport
+from pvefleet.cluster.runs.timeline import NodeQuorum, QuorumPeriod, TimelineReport
 from pvefleet.engine.timeline import step_spans, unix_time
-from pvefleet.facts import quorum_history
+from pvefleet.facts.quorum import quorum_history
 from pvefleet.fleet.fleet import Fleet
 
 _JOURNAL_TIMEOUT = 15.0

@@ -25,8 +25,8 @@ from pvefleet.app.run_leases import (
 )
 from pvefleet.app.run_retry import retry_run
 from pvefleet.app.stored_run import stored_lanes, stored_procedure, stored_summary
-from pvefleet.cluster.run import PASSED, PlanReport, RunNoteReport, RunReport, RunState, ShownRun, TakenRisk
-from pvefleet.cluster.run_list import RunListReport, RunRow
+from pvefleet.cluster.runs.list_report import RunListReport, RunRow
+from pvefleet.cluster.runs.report import PASSED, PlanReport, RunNoteReport, RunReport, RunState, ShownRun, TakenRisk
 from pvefleet.core.advice import Hint, pvefleet_step, suggest
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import ClusterMatch

@@ -8,7 +8,7 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions, ProcedureWithFacts, run_change, run_context_for
 from pvefleet.app.runs import clean_run, left_nothing_behind
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.core.errors import NodeUnfit, NotNow
 from pvefleet.core.fingerprint import ClusterMatch
 from pvefleet.engine import journal_copies

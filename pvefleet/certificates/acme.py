@@ -14,17 +14,17 @@ from typing import ClassVar
 from pvefleet.certificates import acme_checks as acme
 from pvefleet.certificates import checks, custom_certificate
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster import detached_tasks as tasks
+from pvefleet.cluster.runs import detached_tasks as tasks
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Secrets, Step, Traits
-from pvefleet.facts.acme import ACME, AcmeFacts
-from pvefleet.facts.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
+from pvefleet.facts.pve.acme import ACME, AcmeFacts
+from pvefleet.facts.pve.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
 
 _READS = frozenset({ACME})

@@ -6,14 +6,14 @@ from collections.abc import Iterator, Mapping
 
 from pvefleet.certificates.checks import certificates_report
 from pvefleet.certificates.report import AccountRow, AcmeReport, OrderRow
-from pvefleet.cluster.node_standing import without_unjoined_nodes
+from pvefleet.cluster.nodes.standing import without_unjoined_nodes
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.acme import PRODUCTION, STAGING, STANDALONE, AcmeFacts
-from pvefleet.facts.certificates import CUSTOM_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.pve.acme import PRODUCTION, STAGING, STANDALONE, AcmeFacts
+from pvefleet.facts.pve.certificates import CUSTOM_CERTIFICATE
 from pvefleet.findings.acme import ACME_ACCOUNT_OR_PLUGIN_MISSING, ACME_ORDER_FAILED, ACME_ORDER_UNTESTED
 
 _LETS_ENCRYPT_ISSUER = "Let's Encrypt"

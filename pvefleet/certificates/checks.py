@@ -11,10 +11,10 @@ from math import floor
 
 from pvefleet.certificates.key_checks import RESTORE_CA, describe_key_fault, key_findings, key_fix
 from pvefleet.certificates.report import ApiRow, CertificateRow, CertificatesReport
-from pvefleet.cluster import node_health
 from pvefleet.cluster.cluster_findings import cluster_findings
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.overload import is_unread_due_to_load
+from pvefleet.cluster.nodes import health as node_health
+from pvefleet.cluster.nodes.overload import is_unread_due_to_load
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
@@ -22,11 +22,11 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.certificates import CUSTOM_CERTIFICATE, NODE_CERTIFICATE, Certificate, CertificateFacts
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.fingerprint import CA_CERTIFICATE
-from pvefleet.facts.key_pairs import CA_KEY, KeyRole
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.pve.certificates import CUSTOM_CERTIFICATE, NODE_CERTIFICATE, Certificate, CertificateFacts
+from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
+from pvefleet.facts.pve.key_pairs import CA_KEY, KeyRole
 from pvefleet.findings.certificates import (
     CA_EXPIRES_SOON,
     CERTIFICATE_EXPIRED,

@@ -15,7 +15,7 @@ from pvefleet.certificates.acme import AddAcmePlugin, OrderCertificate, Register
 from pvefleet.certificates.custom_certificate import SetCertificate
 from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.core.errors import UsageError
-from pvefleet.facts.acme import PRODUCTION, STAGING, STANDALONE
+from pvefleet.facts.pve.acme import PRODUCTION, STAGING, STANDALONE
 from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
 

@@ -15,8 +15,8 @@ from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
 from pvefleet.engine import backup_on_node, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Secrets, Step, Traits
-from pvefleet.facts.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.facts.section import Section
 
 _READS = frozenset({CERTIFICATES})

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.key_pairs import KeyPair, KeyRole, KeyState
+from pvefleet.facts.pve.key_pairs import KeyPair, KeyRole, KeyState
 from pvefleet.findings.certificates import PRIVATE_KEY_UNUSABLE
 
 RESTORE_CA = (

@@ -19,10 +19,10 @@ from pvefleet.core.formatting import named
 from pvefleet.engine import expected_findings
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
-from pvefleet.facts.certificates import CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.fingerprint import CA_CERTIFICATE
-from pvefleet.facts.key_pairs import CA_KEY
+from pvefleet.facts.pve.certificates import CERTIFICATES, NODE_CERTIFICATE
+from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
+from pvefleet.facts.pve.key_pairs import CA_KEY
 from pvefleet.facts.section import Section
 
 _ISSUE_SECONDS = 90.0

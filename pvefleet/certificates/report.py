@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.facts.acme import AcmePlugin
+from pvefleet.facts.pve.acme import AcmePlugin
 
 
 @dataclass(frozen=True, slots=True)

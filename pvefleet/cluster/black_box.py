@@ -9,7 +9,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import count, span
 from pvefleet.core.release import VERSION
-from pvefleet.facts.black_box import LAST_SEEN, LastGuest, LastReplica, LastSeen
+from pvefleet.facts.agent.black_box import LAST_SEEN, LastGuest, LastReplica, LastSeen
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.agent import AGENT_VERSION_DIFFERS, BLACK_BOX_GUEST_STATES, BLACK_BOX_STALE
 

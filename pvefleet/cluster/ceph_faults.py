@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator
 
 from parsers.ceph_status import CephStatus
 from pvefleet.cluster import ceph_health
-from pvefleet.cluster.node_health import unread_source_findings
-from pvefleet.cluster.overload import is_unread_due_to_load
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.overload import is_unread_due_to_load
 from pvefleet.core.advice import native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed

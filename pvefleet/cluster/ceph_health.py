@@ -13,9 +13,9 @@ from parsers.ceph_status import CephStatus
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
-from pvefleet.facts.ceph import CephDaemons, CephFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.storage.ceph import CephDaemons, CephFacts
 from pvefleet.findings.ceph import NOOUT_STILL_SET
 
 T = TypeVar("T")

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.config_consistency import config_findings
-from pvefleet.cluster.isolation import isolation_findings
-from pvefleet.cluster.links import link_findings, link_rows
 from pvefleet.cluster.membership import Membership
-from pvefleet.cluster.node_health import node_findings, pmxcfs_connection_findings
-from pvefleet.cluster.qdevice import qdevice_findings
-from pvefleet.cluster.quorum import corosync_findings, quorum_findings
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.cluster.network.isolation import isolation_findings
+from pvefleet.cluster.network.links import link_findings, link_rows
+from pvefleet.cluster.nodes.health import node_findings, pmxcfs_connection_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
+from pvefleet.cluster.quorum.config_consistency import config_findings
+from pvefleet.cluster.quorum.qdevice import qdevice_findings
+from pvefleet.cluster.quorum.state import corosync_findings, quorum_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable, Iterable
 
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, build_ha_model, is_disarmed_by_stopping
-from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import is_standalone_host, membership
+from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts

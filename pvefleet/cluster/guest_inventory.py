@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.node_standing import Standing
+from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.cluster.report import GuestState
 
 

@@ -15,8 +15,8 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import Membership, in_no_cluster
 from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.ha import HaFiles, HaUnits, Watchdog
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.pve.ha import HaFiles, HaUnits, Watchdog
 
 HA_STATUS_MAX_AGE = 30.0
 """A CRM or LRM whose status is older than this is presumed dead, as in ``ha-manager status``."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.cluster.config_consistency import config_findings
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_health import node_findings
+from pvefleet.cluster.nodes.health import node_findings
+from pvefleet.cluster.quorum.config_consistency import config_findings
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.fingerprint import is_in_another_cluster
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.corosync import ConfFile
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.quorum.corosync import ConfFile
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,14 +6,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TypedDict
 
-from pvefleet.cluster.advice_cautions import with_caution
+from pvefleet.cluster.advice.cautions import with_caution
+from pvefleet.cluster.advice.prerequisites import with_prerequisite
+from pvefleet.cluster.advice.repair_order import in_repair_order
 from pvefleet.cluster.advice_facts import with_advice_facts
-from pvefleet.cluster.fix_prerequisites import with_prerequisite
 from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.node_health import invalid_conf_files
-from pvefleet.cluster.overload import adjust_for_overload
-from pvefleet.cluster.repair_order import in_repair_order
-from pvefleet.cluster.unit_failures import explain_stopped_services
+from pvefleet.cluster.nodes.health import invalid_conf_files
+from pvefleet.cluster.nodes.overload import adjust_for_overload
+from pvefleet.cluster.nodes.unit_failures import explain_stopped_services
 from pvefleet.cluster.unread_sources import merge_timeouts, timeout_findings
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity

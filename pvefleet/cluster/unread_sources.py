@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.cluster.node_health import unread_source_findings
-from pvefleet.cluster.overload import FROM_COROSYNC
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.overload import FROM_COROSYNC
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import SourceUnread
 from pvefleet.core.finding import Finding, Severity

@@ -10,8 +10,8 @@ from pathlib import Path
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.app.runs import clean_run
 from pvefleet.app.stored_run import stored_procedure
-from pvefleet.cluster.last_shutdown import MarkedShutdown, marked_shutdown
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.last_shutdown import MarkedShutdown, marked_shutdown
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.cluster_power import cluster_command, shutdown_marker, start_readiness
 from pvefleet.cluster_power.start_cluster import StartCluster
 from pvefleet.core.advice import pvefleet_step, suggest
@@ -23,7 +23,7 @@ from pvefleet.core.remote_files import run_script
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import run_state
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.facts.last_shutdown import WAIT_REASON_FILE, StartState
+from pvefleet.facts.runs.last_shutdown import WAIT_REASON_FILE, StartState
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.views.present import present_note
 

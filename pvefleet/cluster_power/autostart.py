@@ -14,16 +14,16 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.guests.guest_lanes import PROGRAMS
-from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.ha.resource_steps import DISABLED, STOPPED
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.maintenance.guest_verdicts import OFF

@@ -10,16 +10,16 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.detached_tasks import task_on
-from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import is_standalone_host, membership
+from pvefleet.cluster.network.links import link_rows
+from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests import gates
-from pvefleet.guests.guest_marks import TYPE_LABELS
-from pvefleet.guests.start_stop import GuestStart
+from pvefleet.guests.steps import gates
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.guests.steps.start_stop import GuestStart
 from pvefleet.maintenance import checks
 
 BootIds = Mapping[str, str]

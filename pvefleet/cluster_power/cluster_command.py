@@ -10,9 +10,9 @@ from functools import partial
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.app.consent import parse_accepts, require_consent
 from pvefleet.app.runs import resume_run
-from pvefleet.cluster.last_shutdown import marked_shutdown
-from pvefleet.cluster.node_standing import without_unjoined_nodes
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.nodes.standing import without_unjoined_nodes
+from pvefleet.cluster.runs.last_shutdown import marked_shutdown
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.cluster_power import cluster_checks, missed_shutdown
 from pvefleet.cluster_power.emergency import record, restore
 from pvefleet.cluster_power.emergency.record import RECORDS, NewerFormat, NodeRecord, read_records
@@ -29,7 +29,7 @@ from pvefleet.engine.guard import BASE, CLUSTER_LOCK, SET_ENVIRONMENT
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
+from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE
 from pvefleet.fleet.fleet import Fleet

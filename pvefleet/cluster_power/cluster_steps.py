@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import Check
 from pvefleet.cluster_power import cluster_checks
 from pvefleet.cluster_power.cluster_checks import BootIds
@@ -17,11 +17,11 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.guard import BASE, CLUSTER_LOCK
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.procedure import Command, Step
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.guests import start_stop
-from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.guests.steps import start_stop
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.maintenance import node_outage
 
 OFF_READS = frozenset({GUESTS, HA, GUEST_MARKS})

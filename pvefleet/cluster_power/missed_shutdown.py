@@ -8,7 +8,7 @@ from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.boot_records import BOOT_RECORDS, TASK_HISTORY
+from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power import was_running

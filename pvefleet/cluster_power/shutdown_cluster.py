@@ -16,7 +16,7 @@ from pvefleet.cluster import ceph_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.run import Details, GuestMove
+from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.cluster_power.startup_order import ClusterGuest, shutdown_groups
 from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark
@@ -26,14 +26,14 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import Section
 from pvefleet.findings.site import (
     SITE_CEPH_UNHEALTHY,
@@ -43,12 +43,12 @@ from pvefleet.findings.site import (
     SITE_NODE_UNREACHABLE,
     SITE_TASKS_RUNNING,
 )
-from pvefleet.guests import guest_state
-from pvefleet.guests.downtime import impact_line
-from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import CONSOLE_TASKS, Guest, guest_inventory
-from pvefleet.guests.lock_kinds import unlock_advice
+from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.startup import startup_of
+from pvefleet.guests.steps import guest_state
+from pvefleet.guests.steps.downtime import impact_line
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import DisarmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of

@@ -6,15 +6,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.last_shutdown import marked_shutdown, marker_of
+from pvefleet.cluster.runs.last_shutdown import marked_shutdown, marker_of
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.release import VERSION
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.procedure import Command, Step
-from pvefleet.facts import black_box
+from pvefleet.facts.agent import black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS, StartState
+from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS, StartState
 from pvefleet.findings.site import SITE_AUTO_START_WITHOUT_AGENT
 
 _SECONDS = 15.0

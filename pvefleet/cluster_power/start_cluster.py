@@ -12,10 +12,10 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.last_shutdown import marked_shutdown
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.run import Details, GuestMove
+from pvefleet.cluster.runs.last_shutdown import marked_shutdown
+from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.cluster_power.startup_order import ClusterGuest, start_groups
 from pvefleet.core.advice import pvefleet_step, suggest
@@ -25,22 +25,22 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.facts.section import Section
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECORDED
-from pvefleet.guests import gates, guest_marks, guest_state, pending_imports, start_stop
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.backup.other_site import site_held_for
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.locks import unlock_command
-from pvefleet.guests.other_site import site_held_for
+from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.startup import startup_of
+from pvefleet.guests.steps import gates, guest_marks, guest_state, pending_imports, start_stop
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from functools import partial
 
-from pvefleet.cluster.last_shutdown import marker_of
+from pvefleet.cluster.runs.last_shutdown import marker_of
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
 from pvefleet.cluster_power import cluster_checks, missed_shutdown
 from pvefleet.cluster_power.start_cluster import StartCluster
@@ -13,14 +13,14 @@ from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.task_traits import traits_of
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.facts.boot_records import TASK_HISTORY
+from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.room import STORAGES
-from pvefleet.facts.separate_storages import SEPARATE_STORAGES
-from pvefleet.guests.fit import Doubt
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import STORAGES
+from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.node_fit import needs_of
+from pvefleet.guests.placement.fit import Doubt
+from pvefleet.guests.placement.node_fit import needs_of
 from pvefleet.maintenance import ceph_steps
 
 READS = StartCluster.reads | {STORAGES, SEPARATE_STORAGES, REPLICATION, TASK_HISTORY, *missed_shutdown.READS}

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.versions import node_with_oldest_version, version_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.fallback import FallbackFacts
+from pvefleet.facts.quorum.fallback import FallbackFacts
 from pvefleet.findings.changes import OTHER_ROLLBACK_PENDING
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.totem import RELOAD_ACROSS_VERSIONS

@@ -14,8 +14,8 @@ from parsers.corosync_conf import CorosyncConf, read
 from parsers.errors import ParseError
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.run import Details
-from pvefleet.cluster.totem import ConfEdit
+from pvefleet.cluster.quorum.totem import ConfEdit
+from pvefleet.cluster.runs.report import Details
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.corosync import change_checks, link_edit, link_findings

@@ -7,17 +7,17 @@ from typing import TypeVar
 
 from parsers.corosync_conf import CorosyncConf, Section
 from parsers.errors import ParseError
-from pvefleet.cluster.config_consistency import config_findings, running_config_version
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import Membership, in_no_cluster, membership, newest_corosync_conf
-from pvefleet.cluster.node_health import node_findings
-from pvefleet.cluster.quorum import corosync_findings, quorum_findings
+from pvefleet.cluster.nodes.health import node_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
+from pvefleet.cluster.quorum.config_consistency import config_findings, running_config_version
+from pvefleet.cluster.quorum.state import corosync_findings, quorum_findings
+from pvefleet.cluster.quorum.timers import TOTEM_DEFAULTS, cluster_timers, configured_timers, slowest_timers
+from pvefleet.cluster.quorum.timers import running_timers as running
+from pvefleet.cluster.quorum.totem import TotemTimers
 from pvefleet.cluster.report import LinkAddress
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.timers import TOTEM_DEFAULTS, cluster_timers, configured_timers, slowest_timers
-from pvefleet.cluster.timers import running_timers as running
-from pvefleet.cluster.totem import TotemTimers
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.conf_edit import interface_of, syntax_findings
 from pvefleet.corosync.drift import drift_rows, flatten_conf
@@ -35,7 +35,7 @@ from pvefleet.corosync.report import (
 )
 from pvefleet.corosync.totem_plan import timer_or_syntax_findings
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.corosync import ConfFile
+from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.totem import (

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from parsers.corosync_conf import CorosyncConf, Section, Setting, objections, read, serialise
-from pvefleet.cluster.timers import interface_number
-from pvefleet.cluster.totem import ConfEdit
+from pvefleet.cluster.quorum.timers import interface_number
+from pvefleet.cluster.quorum.totem import ConfEdit
 from pvefleet.core.finding import Finding
 from pvefleet.findings.totem import (
     ADDRESS_WOULD_CHANGE_IN_PLACE,

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from parsers.corosync_conf import CorosyncConf, Section, Setting
-from pvefleet.cluster.timers import (
+from pvefleet.cluster.quorum.timers import (
     LINK_NUMBER_KEYS,
     TOTEM_DEFAULTS,
     configured_timers,
@@ -24,7 +24,7 @@ from pvefleet.cluster.timers import (
     interface_number,
     token_increase,
 )
-from pvefleet.cluster.totem import ConfEdit
+from pvefleet.cluster.quorum.totem import ConfEdit
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.conf_edit import build_edits, interface_of, replace_item, with_interface, without_setting
 from pvefleet.corosync.totem_plan import SHORT_TOKEN_MS, timer_findings

@@ -8,8 +8,8 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import combinations
 
 from parsers.corosync_conf import CorosyncConf
-from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError

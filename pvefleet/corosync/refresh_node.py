@@ -13,8 +13,8 @@ from typing import ClassVar
 
 from parsers.corosync_conf import serialise
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.timers import cluster_timers
-from pvefleet.cluster.totem import Timers
+from pvefleet.cluster.quorum.timers import cluster_timers
+from pvefleet.cluster.quorum.totem import Timers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix
 from pvefleet.core.errors import Refused
@@ -25,9 +25,9 @@ from pvefleet.corosync.write_conf import digest
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.corosync import COROSYNC, COROSYNC_START, ConfFile
-from pvefleet.facts.fallback import FALLBACK
-from pvefleet.facts.health import HEALTH
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START, ConfFile
+from pvefleet.facts.quorum.fallback import FALLBACK
 from pvefleet.facts.section import Section
 from pvefleet.findings.changes import NO_CONF_SOURCE, NODE_UP_TO_DATE, NODE_WAS_REMOVED, NODE_WITHOUT_AUTHKEY
 from pvefleet.findings.config import CONF_COPIES_DIFFER

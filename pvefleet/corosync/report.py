@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+from pvefleet.cluster.quorum.totem import Timers
 from pvefleet.cluster.report import ClusterReport, LinkAddress
-from pvefleet.cluster.totem import Timers
 
 
 class Waits(StrEnum):

@@ -11,21 +11,22 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import cluster_health, qdevice, votes
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.timers import cluster_timers
-from pvefleet.cluster.totem import Timers
+from pvefleet.cluster.quorum import qdevice, votes
+from pvefleet.cluster.quorum.timers import cluster_timers
+from pvefleet.cluster.quorum.totem import Timers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
-from pvefleet.facts.ha import HA
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.section import Section
 from pvefleet.findings.restart import GUEST_MIGRATING, RESTART_LOSES_QUORUM, RESTART_WATCHDOG_ARMED
 from pvefleet.ha import disarm_steps

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pvefleet.cluster.totem import ConfEdit
+from pvefleet.cluster.quorum.totem import ConfEdit
 from pvefleet.engine.procedure import Command
-from pvefleet.facts.fallback import FOLDER, UNIT, UNITS
+from pvefleet.facts.quorum.fallback import FOLDER, UNIT, UNITS
 from pvefleet.node_runtime.revert_timer import FIRED_PATH, RECORD_FIRED
 from pvefleet.node_runtime.scripts import shell_script
 

@@ -14,9 +14,9 @@ from parsers.corosync_conf import read
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.run import Details
-from pvefleet.cluster.timers import are_link_timers_current
-from pvefleet.cluster.totem import Applies
+from pvefleet.cluster.quorum.timers import are_link_timers_current
+from pvefleet.cluster.quorum.totem import Applies
+from pvefleet.cluster.runs.report import Details
 from pvefleet.core.advice import NextStep, native_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -29,9 +29,9 @@ from pvefleet.corosync.totem_plan import UNCHANGED, TotemPlan, links_follow_late
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Remedy, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.corosync import COROSYNC, SETTINGS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.health import HEALTH
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import COROSYNC, SETTINGS
 from pvefleet.facts.section import Section
 
 _RESTART = suggest(f"{PROGRAM} cluster.restart-corosync")

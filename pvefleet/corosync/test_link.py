@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import cluster_health, votes
-from pvefleet.cluster.links import link_rows
+from pvefleet.cluster import cluster_health
 from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.network.links import link_rows
+from pvefleet.cluster.quorum import votes
+from pvefleet.cluster.quorum.timers import cluster_timers
+from pvefleet.cluster.quorum.totem import Timers
 from pvefleet.cluster.report import LinkState
-from pvefleet.cluster.timers import cluster_timers
-from pvefleet.cluster.totem import Timers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
@@ -26,9 +27,9 @@ from pvefleet.corosync.link_edit import link_numbers, link_port
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.fallback import DROP_TABLE as _TABLE
-from pvefleet.facts.fallback import FALLBACK
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.fallback import DROP_TABLE as _TABLE
+from pvefleet.facts.quorum.fallback import FALLBACK
 from pvefleet.facts.section import Section
 from pvefleet.findings.changes import LINK_TEST_WATCHDOG_ARMED, NO_OTHER_LINK
 from pvefleet.findings.totem import NO_SUCH_LINK

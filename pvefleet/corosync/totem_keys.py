@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from pvefleet.cluster.totem import Applies
+from pvefleet.cluster.quorum.totem import Applies
 from pvefleet.core.errors import UsageError
 
 _MIN_MS = 30

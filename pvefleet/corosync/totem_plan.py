@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from parsers.corosync_conf import CorosyncConf, Section
 from parsers.errors import ParseError
-from pvefleet.cluster.timers import configured_links, configured_timers, integer_setting
-from pvefleet.cluster.totem import Applies, ConfEdit, LinkTimers, SettingChange, TotemTimers
+from pvefleet.cluster.quorum.timers import configured_links, configured_timers, integer_setting
+from pvefleet.cluster.quorum.totem import Applies, ConfEdit, LinkTimers, SettingChange, TotemTimers
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.conf_edit import (

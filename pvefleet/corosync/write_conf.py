@@ -14,10 +14,11 @@ from dataclasses import dataclass
 from functools import partial
 
 from parsers.corosync_conf import CorosyncConf, read, serialise
-from pvefleet.cluster import cluster_health, votes
+from pvefleet.cluster import cluster_health
 from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
-from pvefleet.cluster.totem import ConfEdit, Timers
+from pvefleet.cluster.quorum import votes
+from pvefleet.cluster.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
+from pvefleet.cluster.quorum.totem import ConfEdit, Timers
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.corosync import change_checks, rollback_timer
@@ -27,9 +28,9 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
 from pvefleet.engine.procedure import REFUSED, Command, Remedy, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
-from pvefleet.facts.fallback import FALLBACK, FOLDER, UNIT
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
+from pvefleet.facts.quorum.fallback import FALLBACK, FOLDER, UNIT
 from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED
 from pvefleet.ha import disarm_steps
 from pvefleet.node_runtime.scripts import shell_script

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.engine.procedure import Command
-from pvefleet.facts.detached import FOLDER, STAT
+from pvefleet.facts.runs.detached import FOLDER, STAT
 
 RECORD_FUNCTION = f"""\
 note() {{

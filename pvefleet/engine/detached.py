@@ -1,8 +1,8 @@
 """Run a long native command as a transient systemd unit, which survives a lost connection and a pmxcfs restart.
 
 Proxmox VE aborts a task at its next output line if the reader has disappeared. In a unit the task always finishes, and
-:mod:`pvefleet.facts.detached` reads the result. The step's own checks decide about success; with
-:func:`pvefleet.cluster.detached_tasks.not_failed` the step stops waiting as soon as the task has failed.
+:mod:`pvefleet.facts.runs.detached` reads the result. The step's own checks decide about success; with
+:func:`pvefleet.cluster.runs.detached_tasks.not_failed` the step stops waiting as soon as the task has failed.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.engine.tasks_on_node import RUNNING
-from pvefleet.facts.detached import FOLDER, UNIT
+from pvefleet.facts.runs.detached import FOLDER, UNIT
 
 _START_SECONDS = 20.0
 _WATCH_SECONDS = 5.0

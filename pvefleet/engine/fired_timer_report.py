@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.fired_timers import closing_fix, describe_fired_timers, has_replaced_step
-from pvefleet.cluster.run import CLOSED, RunReport
+from pvefleet.cluster.runs.fired_timers import closing_fix, describe_fired_timers, has_replaced_step
+from pvefleet.cluster.runs.report import CLOSED, RunReport
 from pvefleet.engine.procedure import Lane
-from pvefleet.facts.held_run import FiredTimer
+from pvefleet.facts.runs.held_run import FiredTimer
 
 _CLOSING_TASKS = frozenset({"run.resume", "run.undo", "run.clean"})
 

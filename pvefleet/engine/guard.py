@@ -21,9 +21,9 @@ from pvefleet.core import failure_reason
 from pvefleet.engine import queued_tasks
 from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.engine.procedure import REFUSED, Command
-from pvefleet.facts.alerts import SETTINGS_FILE
-from pvefleet.facts.fingerprint import CA_CERTIFICATE
-from pvefleet.facts.held_run import HAS_LEASE, VOID_LEASE
+from pvefleet.facts.agent.alerts import SETTINGS_FILE
+from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
+from pvefleet.facts.runs.held_run import HAS_LEASE, VOID_LEASE
 from pvefleet.node_runtime.revert_timer import FIRED
 from pvefleet.node_runtime.scripts import shell_script
 

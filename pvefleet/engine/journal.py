@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
-from pvefleet.cluster.run import CLOSED, RunState, TakenRisk
+from pvefleet.cluster.runs.report import CLOSED, RunState, TakenRisk
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint
 from pvefleet.engine.codec import BadJournal, decode, encode
 from pvefleet.engine.state_machine import COMPLETED_PHASES, History, Phase

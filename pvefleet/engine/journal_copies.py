@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from pvefleet.cluster.run import CLOSED
+from pvefleet.cluster.runs.report import CLOSED
 from pvefleet.core.errors import NotUnderstood, OutcomeUnknown
 from pvefleet.core.fingerprint import (
     UNKNOWN_FINGERPRINT,
@@ -42,7 +42,7 @@ from pvefleet.engine.journal import (
     run_state,
 )
 from pvefleet.engine.run_context import RunContext
-from pvefleet.facts.held_run import FiredTimer, read_fired_timer
+from pvefleet.facts.runs.held_run import FiredTimer, read_fired_timer
 from pvefleet.node_runtime.revert_timer import FIRED
 
 _READ_TIMEOUT = 15.0

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from pvefleet.cluster.run import GuestMove, PlannedStep, PlanReport
-from pvefleet.cluster.run_storage import run_storage_finding
+from pvefleet.cluster.runs.report import GuestMove, PlannedStep, PlanReport
+from pvefleet.cluster.runs.storage import run_storage_finding
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Lane, Procedure, Step

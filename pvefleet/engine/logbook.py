@@ -20,7 +20,7 @@ from pvefleet.engine.lease import LOCK_TIMEOUT
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.stale_leases import release_if_closed
 from pvefleet.engine.step_execution import superseded_error
-from pvefleet.facts.held_run import HAS_LEASE
+from pvefleet.facts.runs.held_run import HAS_LEASE
 
 _WRITE_TIMEOUT = 10.0
 _WRITE = f"""\

@@ -26,9 +26,9 @@ from pvefleet.engine.procedure import Step
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.targets import Target
 from pvefleet.engine.timeline import unix_time
-from pvefleet.facts.boot_records import TASK_HISTORY
+from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.listing import GUESTS
 
 READS = frozenset({GUESTS, TASK_HISTORY})
 CONSENT_SECONDS = 600

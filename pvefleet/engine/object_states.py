@@ -16,10 +16,10 @@ from pvefleet.engine.procedure import Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
 
 _CHANGED_BY_RUNS = ("lock", "parent", "onboot", "unused", "meta")

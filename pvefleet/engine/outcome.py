@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from pvefleet.cluster.run import CLOSED, STUCK, RunState
+from pvefleet.cluster.runs.report import CLOSED, STUCK, RunState
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads

@@ -8,9 +8,9 @@ from functools import partial
 from typing import Any
 
 from pvefleet.cluster import identity
-from pvefleet.cluster.advice_cautions import with_caution
-from pvefleet.cluster.fix_prerequisites import with_prerequisite
-from pvefleet.cluster.run import PlannedStep, PlanReport
+from pvefleet.cluster.advice.cautions import with_caution
+from pvefleet.cluster.advice.prerequisites import with_prerequisite
+from pvefleet.cluster.runs.report import PlannedStep, PlanReport
 from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
 from pvefleet.core.advice import Fix, next_steps, suggest
@@ -23,7 +23,7 @@ from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_in
-from pvefleet.facts.run_storage import RUN_STORAGE
+from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import Reads
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD

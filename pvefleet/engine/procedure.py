@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, TypeVar
 
-from pvefleet.cluster.run import Details
+from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.advice import Fix, NextStep
 from pvefleet.core.errors import Refused

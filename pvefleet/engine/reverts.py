@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet
 from pvefleet.engine.journal import Entry, step_history
 from pvefleet.engine.procedure import Lane, Step

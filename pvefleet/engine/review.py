@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet, is_blocked, unmet
 from pvefleet.engine import manual_changes, reverts
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-from pvefleet.cluster.run import RunEvent
+from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from typing import Any
 
-from pvefleet.cluster.run import RunReport, RunState, RunStep
+from pvefleet.cluster.runs.report import RunReport, RunState, RunStep
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode

@@ -11,8 +11,8 @@ from typing import Any
 
 from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.membership import in_no_cluster
-from pvefleet.cluster.run import CLOSED, RunEvent, RunReport, RunState, TakenRisk
-from pvefleet.cluster.run_storage import prefer_writable
+from pvefleet.cluster.runs.report import CLOSED, RunEvent, RunReport, RunState, TakenRisk
+from pvefleet.cluster.runs.storage import prefer_writable
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, NotNow, Refused, Superseded
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
@@ -48,7 +48,7 @@ from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase, Stopped
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 
 _WRITE_TIMEOUT = 10.0
 _STATES = {Phase.STUCK: RunState.STUCK, Phase.REFUSED: RunState.STOPPED, Phase.PAUSED: RunState.PAUSED}

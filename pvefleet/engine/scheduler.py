@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from pvefleet.cluster.identity import identity_findings
-from pvefleet.cluster.run import RunEvent
+from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster

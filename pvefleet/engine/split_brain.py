@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.quorum import split_brain_findings
+from pvefleet.cluster.quorum.state import split_brain_findings
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard, journal_copies, lease
@@ -18,8 +18,8 @@ from pvefleet.engine.journal import Header, last_epoch, run_state
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.run_context import RunContext
-from pvefleet.facts import black_box
-from pvefleet.facts.detached import TASKS
+from pvefleet.facts.agent import black_box
+from pvefleet.facts.runs.detached import TASKS
 
 _STOPPED = frozenset({RunState.STOPPED, RunState.STUCK, RunState.PAUSED})
 """The states that a run's last process has journaled before it exited."""

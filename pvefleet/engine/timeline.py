@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 
-from pvefleet.cluster.timeline import Span
+from pvefleet.cluster.runs.timeline import Span
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.state_machine import Phase
 

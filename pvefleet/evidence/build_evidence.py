@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from parsers.lrm_status import LrmStatus
-from pvefleet.cluster.departure import seconds_without_quorum
 from pvefleet.cluster.membership import Membership, membership, newest_corosync_conf
-from pvefleet.cluster.unreachable_nodes import HOST_RESPONDED_REASONS, SSH_RESPONDED_REASONS, is_unpinned
+from pvefleet.cluster.nodes.unreachable import HOST_RESPONDED_REASONS, SSH_RESPONDED_REASONS, is_unpinned
+from pvefleet.cluster.quorum.departure import seconds_without_quorum
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.evidence import (
     WORKSTATION,
@@ -25,7 +25,7 @@ from pvefleet.core.node import VIA_LOCAL
 from pvefleet.evidence.checks import checked_reading
 from pvefleet.evidence.probe_types import Observations, ProbeAddress, ProbeRound, Suspect
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.corosync import ConfFile
+from pvefleet.facts.quorum.corosync import ConfFile
 
 _SSH_PORT = 22
 _CONNECTED = "connected"

@@ -14,8 +14,8 @@ from pvefleet.evidence.checks import default_minimum, evaluate_evidence
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.evidence.watch import QUERY_TIMEOUT
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
 
 

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster import votes
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import TakenRisk
+from pvefleet.cluster.quorum import votes
+from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.bmc import Power, PowerReading
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding

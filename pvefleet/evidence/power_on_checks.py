@@ -16,9 +16,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
-from pvefleet.cluster import expected_votes as expected
-from pvefleet.cluster.node_standing import cluster_conf
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.nodes.standing import cluster_conf
+from pvefleet.cluster.quorum import expected_votes as expected
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.unreplicated import displaced_guests, overwrite_cause
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
@@ -29,8 +29,8 @@ from pvefleet.engine.journal import run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.evidence.run_effects import RunEffect, effect_of
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.config import NOT_IN_NODELIST
 from pvefleet.findings.failover import MEMBER_UNREACHABLE, UNREPLICATED_DATA
 from pvefleet.findings.output import SOURCE_UNREAD

@@ -15,7 +15,7 @@ from pvefleet.core.evidence import ProbeMethod, ProbeResult, ProbeSign
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import run_script
 from pvefleet.evidence.probe_types import ProbeAddress, ProbeRound, Suspect
-from pvefleet.facts import pmxcfs
+from pvefleet.facts.pve import pmxcfs
 from pvefleet.facts.sources import (
     Answer,
     Answers,

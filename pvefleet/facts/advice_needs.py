@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.host.services import UNIT_JOURNALS
 from pvefleet.facts.isolation import ISOLATION
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.section import Section
-from pvefleet.facts.services import UNIT_JOURNALS
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from pvefleet.facts import corosync, fingerprint, machine, pmxcfs
+from pvefleet.facts.host import machine
+from pvefleet.facts.pve import fingerprint, pmxcfs
+from pvefleet.facts.quorum import corosync
 from pvefleet.facts.section import Section
 
 BASE = Section("base", (*machine.SOURCES, *fingerprint.SOURCES, *corosync.SOURCES, *pmxcfs.SOURCES, pmxcfs.FOLDERS))

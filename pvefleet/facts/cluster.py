@@ -12,24 +12,19 @@ from pvefleet.core.inventory import SLOW_NODE_SECONDS, NodeEntry
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.node_name import node_name
 from pvefleet.core.remote_files import run_script
-from pvefleet.facts import (
-    black_box,
-    corosync,
-    fingerprint,
-    guest_configs,
-    guest_marks,
-    guests,
-    health,
-    load,
-    machine,
-    pmxcfs,
-    stalls,
-)
+from pvefleet.facts import load, stalls
+from pvefleet.facts.agent import black_box
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import configs as guest_configs
+from pvefleet.facts.guests import listing as guests
+from pvefleet.facts.guests import marks as guest_marks
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.host import health, machine
+from pvefleet.facts.pve import fingerprint, pmxcfs
+from pvefleet.facts.quorum import corosync
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import ParsedSection, PollAnswers, Section
 from pvefleet.facts.sources import (
     Answer,
@@ -44,7 +39,7 @@ from pvefleet.facts.sources import (
 )
 
 _REDUNDANT_WITH_CONFIGS = frozenset({guests.NAMES, guest_marks.NAME})
-"""Sources that GUEST_CONFIGS makes redundant; see :func:`pvefleet.facts.guest_configs.own_files`."""
+"""Sources that GUEST_CONFIGS makes redundant; see :func:`pvefleet.facts.guests.configs.own_files`."""
 _MAX_START_SECONDS = 10
 """A busy node gets one extra second per unit of slowdown, up to this, to start the sources and send the answers."""
 

@@ -22,39 +22,39 @@ if TYPE_CHECKING:
     from parsers.pveversion import PveVersion
     from pvefleet.core.errors import NodeError
     from pvefleet.core.evidence import Proof
-    from pvefleet.facts.acme import AcmeFacts
-    from pvefleet.facts.backups import BackupStorages
-    from pvefleet.facts.black_box import Agent, LastSeen
-    from pvefleet.facts.ceph import CephFacts, CephStop
-    from pvefleet.facts.certificates import CertificateFacts
-    from pvefleet.facts.corosync import ConfFile, CorosyncFacts, CorosyncStart
-    from pvefleet.facts.database import Database
-    from pvefleet.facts.detached import DetachedTask
-    from pvefleet.facts.fallback import FallbackFacts
-    from pvefleet.facts.guest_configs import GuestFacts
-    from pvefleet.facts.guest_marks import GuestMarks
-    from pvefleet.facts.guest_tasks import GuestTasks
-    from pvefleet.facts.guests import GuestProcesses, LocalGuests
-    from pvefleet.facts.ha import HaFacts
-    from pvefleet.facts.health import HealthFacts
-    from pvefleet.facts.held_run import HeldRun
+    from pvefleet.facts.agent.black_box import Agent, LastSeen
+    from pvefleet.facts.backup.backups import BackupStorages
+    from pvefleet.facts.boot.next_boot import NextBoot
+    from pvefleet.facts.database.contents import Database
+    from pvefleet.facts.guests.configs import GuestFacts
+    from pvefleet.facts.guests.listing import GuestProcesses, LocalGuests
+    from pvefleet.facts.guests.machine_states import MachineStates
+    from pvefleet.facts.guests.marks import GuestMarks
+    from pvefleet.facts.guests.pending_imports import PendingImport
+    from pvefleet.facts.guests.replication import ReplicationFacts
+    from pvefleet.facts.guests.room import CapacityFacts
+    from pvefleet.facts.guests.tasks import GuestTasks
+    from pvefleet.facts.host.health import HealthFacts
+    from pvefleet.facts.host.machine import Machine
+    from pvefleet.facts.host.packages import PackageState
     from pvefleet.facts.load import Load
-    from pvefleet.facts.machine import Machine
-    from pvefleet.facts.machine_states import MachineStates
-    from pvefleet.facts.memberships import Formation
-    from pvefleet.facts.mentions import Mentions
-    from pvefleet.facts.next_boot import NextBoot
     from pvefleet.facts.observation import Seen
-    from pvefleet.facts.packages import PackageState
-    from pvefleet.facts.pending_imports import PendingImport
-    from pvefleet.facts.pmxcfs import Pmxcfs
-    from pvefleet.facts.preflight import PreflightFacts
-    from pvefleet.facts.qnetd import QnetdFacts
-    from pvefleet.facts.replication import ReplicationFacts
-    from pvefleet.facts.room import CapacityFacts
+    from pvefleet.facts.pve.acme import AcmeFacts
+    from pvefleet.facts.pve.certificates import CertificateFacts
+    from pvefleet.facts.pve.ha import HaFacts
+    from pvefleet.facts.pve.mentions import Mentions
+    from pvefleet.facts.pve.pmxcfs import Pmxcfs
+    from pvefleet.facts.quorum.corosync import ConfFile, CorosyncFacts, CorosyncStart
+    from pvefleet.facts.quorum.fallback import FallbackFacts
+    from pvefleet.facts.quorum.memberships import Formation
+    from pvefleet.facts.quorum.preflight import PreflightFacts
+    from pvefleet.facts.quorum.qnetd import QnetdFacts
+    from pvefleet.facts.runs.detached import DetachedTask
+    from pvefleet.facts.runs.held_run import HeldRun
     from pvefleet.facts.stalls import Stall
-    from pvefleet.facts.volumes import StorageVolumes
-    from pvefleet.facts.zfs import ZfsFacts
+    from pvefleet.facts.storage.ceph import CephFacts, CephStop
+    from pvefleet.facts.storage.volumes import StorageVolumes
+    from pvefleet.facts.storage.zfs import ZfsFacts
 
 T = TypeVar("T")
 

@@ -1,7 +1,7 @@
 """Follow-up polls, made only when needed: for advice, black boxes, isolated nodes, paused VMs and configurations.
 
-Configurations are missing if neither speaker (see :mod:`pvefleet.facts.guest_configs`) was reached and a third node was
-not reached either, if a node's member list is stale, or if a node polls only itself.
+Configurations are missing if neither speaker (see :mod:`pvefleet.facts.guests.configs`) was reached and a third node
+was not reached either, if a node's member list is stale, or if a node polls only itself.
 """
 
 from __future__ import annotations
@@ -10,13 +10,16 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.core.node import Outcome
-from pvefleet.facts import black_box, device_mapper, guest_configs, isolation
+from pvefleet.facts import isolation
 from pvefleet.facts.advice_needs import NEEDS
+from pvefleet.facts.agent import black_box
 from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts, facts_script
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.machine_states import IO_ERROR, MACHINE_STATES
-from pvefleet.facts.network import NETWORK
+from pvefleet.facts.guests import configs as guest_configs
+from pvefleet.facts.guests.machine_states import IO_ERROR, MACHINE_STATES
+from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.sources import Answer, Source
+from pvefleet.facts.storage import device_mapper
 
 Readings = Sequence[Outcome[NodeReading]]
 Ask = Callable[[Sequence[str], FactsScript], Readings]

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.facts import firewall, network
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.firewall import FIREWALL, Firewall
-from pvefleet.facts.network import NETWORK, NetworkFacts
+from pvefleet.facts.host import firewall, network
+from pvefleet.facts.host.firewall import FIREWALL, Firewall
+from pvefleet.facts.host.network import NETWORK, NetworkFacts
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.quorum.split_probe import SplitProbe, parse_probe, probe_sources
 from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.sources import Source
-from pvefleet.facts.split_probe import SplitProbe, parse_probe, probe_sources
 
 _NETWORK_SOURCES = (*network.SOURCES, *firewall.SOURCES)
 

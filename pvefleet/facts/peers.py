@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass
 from parsers import pmxcfs_members
 from pvefleet.core.errors import NodeError
 from pvefleet.core.node import Node
-from pvefleet.facts.black_box import PEERS
+from pvefleet.facts.agent.black_box import PEERS
 from pvefleet.facts.cluster import facts_script, read_node
 from pvefleet.facts.sources import Answers, Source, read_generated
 

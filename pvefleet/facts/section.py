@@ -84,10 +84,10 @@ def all_sections() -> Mapping[str, Section]:
 
     This imports the whole package, so a live poll does not call it.
     """
-    from pkgutil import iter_modules
+    from pkgutil import walk_packages
 
     package = import_module(__package__)
-    modules = [import_module(f"{__package__}.{module.name}") for module in iter_modules(package.__path__)]
+    modules = [import_module(module.name) for module in walk_packages(package.__path__, f"{__package__}.")]
     declared = {value for module in modules for value in vars(module).values() if isinstance(value, Section)}
     by_name = {section.name: section for section in sorted(declared)}
     if len(by_name) != len(declared):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests.downtime import data_loss_line, impact_line
-from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.steps.downtime import data_loss_line, impact_line
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 
 _INCONSISTENT = "disks may be inconsistent after an interrupted rollback"
 

@@ -10,24 +10,24 @@ from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.black_box import last_seen_guests
-from pvefleet.cluster.departure import left_membership_at
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.timers import configured_timers, derive_timeouts
+from pvefleet.cluster.quorum.departure import left_membership_at
+from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts
 from pvefleet.evidence.last_write import LastWriteBounds, last_write_bounds
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Decision, NotMoved, Risk
 from pvefleet.failover.placement import PlacementTerms, place_guests
 from pvefleet.findings.failover import HA_NOT_RECOVERING
-from pvefleet.guests.gates import quorate_nodes
+from pvefleet.guests.backup.other_site import site_held_for
+from pvefleet.guests.backup.restore_tests import is_test_guest
 from pvefleet.guests.inventory import Guest, GuestInventory, guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.needs import Needs, needs_from_config
-from pvefleet.guests.other_site import site_held_for
-from pvefleet.guests.replication_jobs import effective_target, quorate_jobs, quorate_view
-from pvefleet.guests.restore_tests import is_test_guest
+from pvefleet.guests.placement.target_node import TargetNode, target_node
+from pvefleet.guests.replicas.jobs import effective_target, quorate_jobs, quorate_view
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
-from pvefleet.guests.target_node import TargetNode, target_node
+from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha.rule_request import sid_of
 
 _NOT_RECOVERED = {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from pvefleet.guests.fit import Doubt
+from pvefleet.guests.placement.fit import Doubt
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pvefleet.cluster import expected_votes as expected
-from pvefleet.cluster.departure import left_membership_at
 from pvefleet.cluster.membership import Membership, membership
-from pvefleet.cluster.node_references import REPLICATION_CFG, find_node_references, is_ssh_key_of
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.nodes.references import REPLICATION_CFG, find_node_references, is_ssh_key_of
+from pvefleet.cluster.quorum import expected_votes as expected
+from pvefleet.cluster.quorum.departure import left_membership_at
+from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -38,8 +38,8 @@ from pvefleet.findings.failover import (
     REPLICA_OF_UNKNOWN_GUEST,
     REPLICA_TIMES_DIFFER,
 )
-from pvefleet.guests.fit import doubt_findings
-from pvefleet.guests.gates import guest_owners, quorate_nodes, unresponsive_members
+from pvefleet.guests.placement.fit import doubt_findings
+from pvefleet.guests.steps.gates import guest_owners, quorate_nodes, unresponsive_members
 
 _SAME_TIME_SECONDS = 60
 """Replicas whose times differ by at most this many seconds count as being from the same point in time."""

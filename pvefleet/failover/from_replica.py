@@ -11,32 +11,32 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine import attempts
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated, Risk
 from pvefleet.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.failover.jobs import jobs_to_disable
 from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES, toggle_jobs_step
 from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
-from pvefleet.guests import gates, guest_lanes, guest_state, start_stop
-from pvefleet.guests.guest_lanes import TASK_SECONDS, PlacedGuest
-from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.needs import Needs
-from pvefleet.guests.pending_imports import imports_into
-from pvefleet.guests.replica_fit import REPLICA_READS
-from pvefleet.guests.replicas import identity_doubt, replica_of
-from pvefleet.guests.replication_jobs import effective_target
-from pvefleet.guests.replication_view import ReplicationView
-from pvefleet.guests.target_node import TargetNode
-from pvefleet.guests.unreplicated_data import Pool, pool_of
+from pvefleet.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.guests.placement.target_node import TargetNode
+from pvefleet.guests.replicas.jobs import effective_target
+from pvefleet.guests.replicas.model import ReplicationView
+from pvefleet.guests.replicas.state import identity_doubt, replica_of
+from pvefleet.guests.replicas.unreplicated import Pool, pool_of
+from pvefleet.guests.steps import gates, guest_lanes, guest_state, start_stop
+from pvefleet.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
+from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.pending_imports import imports_into
 from pvefleet.replication.steps import STEP_TIMEOUT
 
 _SECONDS = 30.0

@@ -13,16 +13,16 @@ from functools import partial
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.pending_imports import PendingImport, Role
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.pending_imports import PendingImport, Role
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests import gates, pending_imports
-from pvefleet.guests.import_commands import end_imports_command
-from pvefleet.guests.replicas import replication_time_of
-from pvefleet.guests.unreplicated_data import pool_of
+from pvefleet.guests.replicas.state import replication_time_of
+from pvefleet.guests.replicas.unreplicated import pool_of
+from pvefleet.guests.steps import gates, pending_imports
+from pvefleet.guests.steps.import_commands import end_imports_command
 
 _TIMEOUT = 30.0
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster import expected_votes as expected
+from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests.gates import quorate_nodes
-from pvefleet.guests.replicas import replication_time_of
-from pvefleet.guests.replication_jobs import quorate_view
-from pvefleet.guests.replication_view import ReplicationView
-from pvefleet.guests.unreplicated_data import Pool, pool_of, target_only_data_in_pools
+from pvefleet.guests.replicas.jobs import quorate_view
+from pvefleet.guests.replicas.model import ReplicationView
+from pvefleet.guests.replicas.state import replication_time_of
+from pvefleet.guests.replicas.unreplicated import Pool, pool_of, target_only_data_in_pools
+from pvefleet.guests.steps.gates import quorate_nodes
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,13 +25,13 @@ from pvefleet.findings.failover import (
     REPLICA_MODIFIED,
     REPLICA_OF_UNKNOWN_GUEST,
 )
-from pvefleet.guests.fit import Doubt, Fit, Need
 from pvefleet.guests.needs import LOCKS_OF_DEAD_TASKS, ROLLBACK_LOCK, Needs
-from pvefleet.guests.node_fit import can_start
-from pvefleet.guests.replicas import NO_REPLICA, Replica, identity_doubt, outdated_config_notes, replica_of
+from pvefleet.guests.placement.fit import Doubt, Fit, Need
+from pvefleet.guests.placement.node_fit import can_start
+from pvefleet.guests.placement.target_node import TargetNode
+from pvefleet.guests.replicas.state import NO_REPLICA, Replica, identity_doubt, outdated_config_notes, replica_of
+from pvefleet.guests.replicas.unreplicated import describe_writes
 from pvefleet.guests.startup import start_rank
-from pvefleet.guests.target_node import TargetNode
-from pvefleet.guests.unreplicated_data import describe_writes
 
 _MAX_REPLICA_LAG = 900
 """The default interval of a replication job, in seconds. A greater difference between replicas is no accident."""

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import departure
 from pvefleet.cluster.black_box import last_seen_at, last_seen_findings
-from pvefleet.cluster.run import Details
-from pvefleet.cluster.run_storage import prefer_writable
+from pvefleet.cluster.quorum import departure
+from pvefleet.cluster.runs.report import Details
+from pvefleet.cluster.runs.storage import prefer_writable
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import off_statement
@@ -25,20 +25,20 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Lane, Procedure, SafetyCritical, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.memberships import EVIDENCE
-from pvefleet.facts.mentions import MENTIONS
-from pvefleet.facts.replica_files import REPLICA_FILES
-from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replica_files import REPLICA_FILES
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.mentions import MENTIONS
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import data_loss
 from pvefleet.failover import findings as failover_findings
 from pvefleet.failover import jobs as failover_jobs
@@ -55,10 +55,10 @@ from pvefleet.failover.takeover_steps import (
     unlock_step,
 )
 from pvefleet.findings.failover import MEMBER_UNREACHABLE
-from pvefleet.guests import gates
-from pvefleet.guests.downtime import impact_line
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.pending_imports import unread_import_findings
+from pvefleet.guests.steps import gates
+from pvefleet.guests.steps.downtime import impact_line
+from pvefleet.guests.steps.pending_imports import unread_import_findings
 from pvefleet.ha import release_guests
 from pvefleet.ha.release_guests import ResourceInError
 

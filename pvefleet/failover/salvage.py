@@ -22,23 +22,20 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step, Traits
 from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
-from pvefleet.facts.zfs import ZFS
-from pvefleet.guests import gates
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.last_copy import disks_missing_on_owner
 from pvefleet.guests.listing import selector_scope
-from pvefleet.guests.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
-from pvefleet.guests.replica_fit import REPLICA_READS
-from pvefleet.guests.replicas import replication_time_of
-from pvefleet.guests.replication_jobs import effective_target, quorate_view, require_quorate_view
-from pvefleet.guests.replication_view import has_no_zfs
-from pvefleet.guests.selector import ALL_GUESTS, parse, select
-from pvefleet.guests.unreplicated_data import (
+from pvefleet.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.guests.replicas.jobs import effective_target, quorate_view, require_quorate_view
+from pvefleet.guests.replicas.last_copy import disks_missing_on_owner
+from pvefleet.guests.replicas.model import has_no_zfs
+from pvefleet.guests.replicas.state import replication_time_of
+from pvefleet.guests.replicas.unreplicated import (
     Pool,
     describe_writes,
     pool_of,
@@ -46,6 +43,9 @@ from pvefleet.guests.unreplicated_data import (
     target_only_data_in_pools,
     unavailable_for_guest,
 )
+from pvefleet.guests.selector import ALL_GUESTS, parse, select
+from pvefleet.guests.steps import gates
+from pvefleet.guests.steps.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
 from pvefleet.node_runtime.scripts import shell_script
 
 _SECONDS = 30.0

@@ -6,22 +6,22 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.detached_tasks import task_on
+from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.core.advice import NextStep
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Queued, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import FOLDER, TASKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
+from pvefleet.facts.runs.detached import FOLDER, TASKS
 from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
 from pvefleet.failover.from_replica import promise_of
 from pvefleet.failover.takeover_steps import EVIDENCE_READS, PROPAGATION_SECONDS, Takeover, format_guests
-from pvefleet.guests import gates, guest_state, start_stop
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.leftovers import guest_repairs
 from pvefleet.guests.startup import Position, Wave, start_waves
+from pvefleet.guests.steps import gates, guest_state, start_stop
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.guests.steps.leftovers import guest_repairs
 from pvefleet.replication.steps import STEP_TIMEOUT
 
 _START_SECONDS = 360.0

@@ -1,22 +1,24 @@
-"""Checks for the steps of a failover. The checks that other procedures share are in :mod:`pvefleet.guests.gates`."""
+"""Checks for the steps of a failover. The shared checks are in :mod:`pvefleet.guests.steps.gates`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.detached_tasks import task_on
-from pvefleet.cluster.expected_votes import are_confirmed_down
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
+from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster.verdict import failed_permanently as given_up
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.machine_states import RUNNING
+from pvefleet.facts.guests.machine_states import RUNNING
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests.gates import (
+from pvefleet.guests.real_state import machine_state
+from pvefleet.guests.replicas.unreplicated import Pool, pool_of
+from pvefleet.guests.steps.gates import (
     OWNERS_DISAGREE,
     TargetedGuest,
     format_vmids,
@@ -25,8 +27,6 @@ from pvefleet.guests.gates import (
     is_unlocked_on_target,
     quorate_nodes,
 )
-from pvefleet.guests.real_state import machine_state
-from pvefleet.guests.unreplicated_data import Pool, pool_of
 
 
 def owned_by_source_or_target(facts: ClusterFacts, *, lost: str, guests: Iterable[TargetedGuest]) -> Verdict:

@@ -10,9 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pvefleet.cluster import cluster_health, departure
-from pvefleet.cluster import detached_tasks as detached_rules
-from pvefleet.cluster import expected_votes as expected
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.quorum import departure
+from pvefleet.cluster.quorum import expected_votes as expected
+from pvefleet.cluster.runs import detached_tasks as detached_rules
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import listed
@@ -21,19 +22,20 @@ from pvefleet.engine import attempts, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.engine.targets import Access, guest_targets, guests_of_jobs, resource_targets
 from pvefleet.facts.base import BASE
-from pvefleet.facts.detached import FOLDER, TASKS
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.runs.detached import FOLDER, TASKS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests import gates, replication_jobs
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.locks import unlock_command
-from pvefleet.guests.replica_fit import REPLICA_READS, reenabling_loses_no_data
+from pvefleet.guests.locks.removal import unlock_command
+from pvefleet.guests.placement.replica_fit import REPLICA_READS, reenabling_loses_no_data
+from pvefleet.guests.replicas import jobs as replication_jobs
+from pvefleet.guests.steps import gates
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.ha import release_guests
 from pvefleet.ha.release_guests import ResourceInError
 from pvefleet.node_runtime.scripts import shell_script

@@ -125,12 +125,12 @@ class Fleet:
             saved = self.offline.sections & needed.difference(sections)
             return cluster.assemble(replace(self.offline, sections=saved | {BASE, *sections}, advice_sections=saved))
         if self.replay is not None:
-            from pvefleet.facts import recording
+            from pvefleet.facts.replay import recording
 
             return cluster.assemble(recording.load(self.replay, frozenset(sections)))
         raw, facts = self.poll(*sections)
         if self.record is not None:
-            from pvefleet.facts import recording
+            from pvefleet.facts.replay import recording
 
             named = [entry.name for entry in self.targets] if self.named else []
             recording.save(

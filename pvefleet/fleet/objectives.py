@@ -9,7 +9,7 @@ from typing import Any
 
 from pvefleet.core.inventory import Policy
 from pvefleet.core.objectives import GuestObjectives
-from pvefleet.facts.alerts import OBJECTIVES_FILE
+from pvefleet.facts.agent.alerts import OBJECTIVES_FILE
 
 _NAMES = ("rpo_seconds", "rto_seconds", *(field.name for field in fields(GuestObjectives)))
 _UNSET = {name: getattr(Policy(), name) for name in _NAMES}

@@ -5,20 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pvefleet.cluster import cluster_health, detached_tasks
+from pvefleet.cluster import cluster_health
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model, is_natively_disarmed
 from pvefleet.cluster.membership import in_no_cluster, membership
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.releases import OVERRULE_SHUTDOWN_SINCE, pve_release
+from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_instances import GUEST_INSTANCES
-from pvefleet.facts.guest_tasks import GUEST_TASKS, GuestTask
-from pvefleet.facts.machine_states import FROZEN, MACHINE_STATES, RUNNING
+from pvefleet.facts.guests.instances import GUEST_INSTANCES
+from pvefleet.facts.guests.machine_states import FROZEN, MACHINE_STATES, RUNNING
+from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.guest_power.premise import PowerGuest
-from pvefleet.guests import gates, guest_state
 from pvefleet.guests.real_state import machine_state
+from pvefleet.guests.steps import gates, guest_state
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 
 QEMU_READS = frozenset({MACHINE_STATES})

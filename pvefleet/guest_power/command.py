@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from pvefleet.cluster.last_shutdown import pending_start_findings
+from pvefleet.cluster.runs.last_shutdown import pending_start_findings
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.evidence.command import parse_off_statements
-from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
+from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guest_power.procedures import ChangePower, ShutDownGuests, StartGuests, StopGuests
 from pvefleet.guest_power.was_running import SECTIONS, choose_guests

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from pvefleet.cluster.advice.common_cause import with_common_cause
 from pvefleet.cluster.black_box import last_seen_guests
-from pvefleet.cluster.common_cause import with_common_cause
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.quorum import quorum_row
+from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.quorum.state import quorum_row
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.machine_states import FROZEN, IO_ERROR, RUNNING, UNRESPONSIVE
+from pvefleet.facts.guests.machine_states import FROZEN, IO_ERROR, RUNNING, UNRESPONSIVE
 from pvefleet.findings.guest_power import (
     GUEST_IS_LOCKED,
     GUEST_IS_PAUSED,
@@ -31,14 +31,14 @@ from pvefleet.findings.kind import Kind
 from pvefleet.guest_power import checks
 from pvefleet.guest_power.other_site import held_link
 from pvefleet.guest_power.premise import Action, PowerGuest
-from pvefleet.guests import gates, pending_imports
-from pvefleet.guests.guest_lanes import PROGRAMS
-from pvefleet.guests.hold_findings import held_guests
+from pvefleet.guests.backup.hold_findings import held_guests
+from pvefleet.guests.backup.other_site import UNREAD_HOLDS
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.lock_kinds import unlock_advice
-from pvefleet.guests.other_site import UNREAD_HOLDS
-from pvefleet.guests.power_tasks import power_tasks
+from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.startup import startup_of
+from pvefleet.guests.steps import gates, pending_imports
+from pvefleet.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.guests.steps.power_tasks import power_tasks
 from pvefleet.ha.resource_steps import STARTED
 from pvefleet.ha.stopped_services import why_lrm_cannot_act, why_no_crm_can_take_over
 

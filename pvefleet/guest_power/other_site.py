@@ -12,17 +12,18 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Step
+from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import OtherCluster, Reads
-from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.guest_power import checks
 from pvefleet.guest_power.premise import Action, PowerGuest, Premise
-from pvefleet.guests import gates, hold, other_site
+from pvefleet.guests.backup import hold, other_site
+from pvefleet.guests.backup.other_site import SiteLink
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.other_site import SiteLink
-from pvefleet.guests.replica_fit import REPLICA_READS
+from pvefleet.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.guests.steps import gates
 
 START_READS: Reads = hold.READS | {TAKEOVERS, OtherCluster()}
 _INACTIVE_READS = frozenset({GUESTS, GUEST_CONFIGS})

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.other_site import SiteLink
+from pvefleet.guests.backup.other_site import SiteLink
 from pvefleet.guests.startup import Startup
-from pvefleet.guests.state_deviations import GuestPromise
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.guests.steps.state_deviations import GuestPromise
 
 
 class Action(StrEnum):

@@ -17,13 +17,13 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guest_instances import GUEST_INSTANCES
-from pvefleet.facts.ha import HA
-from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.instances import GUEST_INSTANCES
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.findings import guest_power
 from pvefleet.findings.catalogue import kinds_in
@@ -34,15 +34,16 @@ from pvefleet.guest_power import checks, other_site, steps
 from pvefleet.guest_power.impact import impact_lines, labels
 from pvefleet.guest_power.obstacles import Assessment, assess, obstacle_findings
 from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
-from pvefleet.guests import hold, power_tasks
+from pvefleet.guests.backup import hold
+from pvefleet.guests.backup.other_site import require_not_held
+from pvefleet.guests.backup.restore_tests import is_test_guest
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
-from pvefleet.guests.gates import format_vmids
-from pvefleet.guests.guest_marks import is_lock_timeout
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.other_site import require_not_held
-from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.guests.steps import power_tasks
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.guests.steps.guest_marks import is_lock_timeout
 from pvefleet.ha.resource_steps import ha_manager_node
 
 _READS = steps.READS | {GUEST_CONFIGS, HA}

@@ -8,25 +8,26 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pvefleet.cluster import cluster_health, detached_tasks
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import Check, is_blocked
 from pvefleet.core.formatting import duration
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.procedure import Command, Lane, Step, Use
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guest_instances import GUEST_INSTANCES
-from pvefleet.facts.guest_tasks import GUEST_TASKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.guests.instances import GUEST_INSTANCES
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.guest_power import checks
 from pvefleet.guest_power.other_site import with_release
 from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
-from pvefleet.guests import gates, guest_state, pending_imports, start_stop
-from pvefleet.guests.leftovers import guest_repairs
-from pvefleet.guests.start_stop import MAX_PARALLEL
 from pvefleet.guests.startup import Position, start_waves, stop_waves
+from pvefleet.guests.steps import gates, guest_state, pending_imports, start_stop
+from pvefleet.guests.steps.leftovers import guest_repairs
+from pvefleet.guests.steps.start_stop import MAX_PARALLEL
 from pvefleet.ha import crm_commands
 from pvefleet.ha.resource_steps import STARTED
 

@@ -14,12 +14,12 @@ from pvefleet.cluster.report import GuestState
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import listed, span
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.black_box import RunningGuests
-from pvefleet.facts.boot_records import BOOT_RECORDS, TASK_HISTORY
+from pvefleet.facts.agent.black_box import RunningGuests
+from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.guest_power import checks
 from pvefleet.guest_power.premise import PowerGuest
 from pvefleet.guests.inventory import Guest, guest_inventory

@@ -7,15 +7,15 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from pvefleet.cluster.membership import Membership
-from pvefleet.cluster.node_health import node_findings, unread_source_findings
-from pvefleet.cluster.node_standing import Standing
-from pvefleet.cluster.outside_hosts import STANDING_DESCRIPTIONS
+from pvefleet.cluster.nodes.health import node_findings, unread_source_findings
+from pvefleet.cluster.nodes.outside_hosts import STANDING_DESCRIPTIONS
+from pvefleet.cluster.nodes.standing import Standing
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.guests import (
     GUEST_CONF_INVALID,
@@ -34,7 +34,7 @@ from pvefleet.findings.guests import (
 )
 from pvefleet.findings.joining import NODE_REINSTALLED
 from pvefleet.guests.inventory import Guest, GuestInventory
-from pvefleet.guests.lock_findings import lock_findings
+from pvefleet.guests.locks.findings import lock_findings
 from pvefleet.guests.selector import Selection
 
 _MAX_LISTED = 40

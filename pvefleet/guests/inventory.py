@@ -16,12 +16,12 @@ from parsers.guest_conf import GuestConf
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_inventory import Dispute, Guest, GuestInventory
 from pvefleet.cluster.membership import Membership, membership
-from pvefleet.cluster.node_standing import Standing
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_configs import ConfigFile
-from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.configs import ConfigFile
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.guests.outside_nodes import merge_standalone_nodes, with_outside_nodes
 
 __all__ = ["Dispute", "Guest", "GuestInventory", "guest_inventory"]

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.isolation import ISOLATION
-from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.listing import guest_list

@@ -9,14 +9,14 @@ from dataclasses import dataclass, replace
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster.black_box import last_seen_findings
 from pvefleet.cluster.membership import Membership, membership
-from pvefleet.cluster.node_health import unread_source_findings
-from pvefleet.cluster.outside_hosts import STANDING_DESCRIPTIONS
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.outside_hosts import STANDING_DESCRIPTIONS
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.observation import observations_in
 from pvefleet.guests.findings import (
     guest_findings,

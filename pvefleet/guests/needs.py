@@ -13,9 +13,9 @@ from functools import lru_cache
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.guest_identity import creation_time, registration_time
-from pvefleet.facts.guest_prerequisites import Version, pinned_version
+from pvefleet.facts.guests.prerequisites import Version, pinned_version
 from pvefleet.guests.cpu_models import required_cpu_flags
-from pvefleet.guests.replication_coverage import (
+from pvefleet.guests.replicas.coverage import (
     Volume,
     dataset_of,
     first_volume,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
-from pvefleet.facts.machine_states import BUSY, MACHINE_STATES, RUNNING, MachineState
+from pvefleet.facts.guests.machine_states import BUSY, MACHINE_STATES, RUNNING, MachineState
 
 
 def machine_state(facts: ClusterFacts, node: str, vmid: int) -> MachineState | None:

@@ -8,13 +8,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.last_shutdown import is_start_pending
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.runs.last_shutdown import is_start_pending
 from pvefleet.core.advice import Fix, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.machine_states import (
+from pvefleet.facts.guests.machine_states import (
     BUSY,
     FROZEN,
     IO_ERROR,
@@ -33,7 +33,7 @@ from pvefleet.findings.guests import (
     VM_LEFT_FROZEN,
     VM_PAUSED_BY_IO_ERROR,
 )
-from pvefleet.guests.hold_findings import held_guests
+from pvefleet.guests.backup.hold_findings import held_guests
 
 _CRASHED = frozenset({"internal-error", "guest-panicked", "watchdog"})
 _CHANGING_TASKS = frozenset({"qmstart", "qmigrate", "qmsnapshot", "qmdelsnapshot", "qmrollback", "qmsuspend", "qmstop"})

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from pvefleet.cluster.node_standing import Standing
+from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.cluster.report import ClusterReport, GuestState
 
 

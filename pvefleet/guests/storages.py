@@ -14,8 +14,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import FREE_SPACE_UNKNOWN, STORAGE_NEARLY_FULL
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replication_coverage import FALSE_VALUES, first_volume, is_shared, is_volume
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.coverage import FALSE_VALUES, first_volume, is_shared, is_volume
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 
 RamStates = Mapping[int, tuple[str, int]]
 """For each VMID, the storage on which the VM's RAM is saved and the size in bytes."""

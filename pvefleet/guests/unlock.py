@@ -19,7 +19,7 @@ from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.section import Section
 from pvefleet.findings.snapshots import (
     GUEST_INCOMPLETE,
@@ -29,12 +29,12 @@ from pvefleet.findings.snapshots import (
     LOCK_USE_UNKNOWN,
     ROLLBACK_INTERRUPTED,
 )
-from pvefleet.guests import guest_marks
-from pvefleet.guests.guest_lanes import PROGRAMS, READS, PlacedGuest
-from pvefleet.guests.guest_marks import TYPE_LABELS
-from pvefleet.guests.lock_kinds import HIBERNATED, LOCAL_LOCKS, TASK_LOCKS, UNFINISHED, possible_task_nodes
-from pvefleet.guests.locks import unlock_command
+from pvefleet.guests.locks.kinds import HIBERNATED, LOCAL_LOCKS, TASK_LOCKS, UNFINISHED, possible_task_nodes
+from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.selection import select_single_guest
+from pvefleet.guests.steps import guest_marks
+from pvefleet.guests.steps.guest_lanes import PROGRAMS, READS, PlacedGuest
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 
 _LEFT_BEHIND = {
     "backup": "an incomplete archive, frozen file systems, a fleecing image or a snapshot named vzdump",

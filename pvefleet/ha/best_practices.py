@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import Membership
-from pvefleet.cluster.node_health import unread_source_findings
-from pvefleet.cluster.quorum import quorum_row
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.quorum.state import quorum_row
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -22,13 +22,13 @@ from pvefleet.core.formatting import count, listed, size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, HARDWARE_WATCHDOG_UNUSED, NODE_WOULD_RUN_OUT_OF_MEMORY
 from pvefleet.findings.kind import PlaceholderValue
-from pvefleet.guests.fit import Doubt, doubt_findings
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import Needs, needs_from_config
-from pvefleet.guests.node_fit import can_start
-from pvefleet.guests.replication_coverage import is_shared, local_disks
-from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.guests.target_node import target_node
+from pvefleet.guests.placement.fit import Doubt, doubt_findings
+from pvefleet.guests.placement.node_fit import can_start
+from pvefleet.guests.placement.target_node import target_node
+from pvefleet.guests.replicas.coverage import is_shared, local_disks
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.ha.estimate import check_target_fit, estimate_placement, guest_size
 from pvefleet.ha.forecast import PredictedOutcome
 from pvefleet.ha.rule_compliance import allowed_nodes_by_sid

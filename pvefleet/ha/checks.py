@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import Membership, membership
-from pvefleet.cluster.node_health import node_findings
-from pvefleet.cluster.quorum import corosync_findings, quorum_findings, quorum_row
+from pvefleet.cluster.nodes.health import node_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
+from pvefleet.cluster.quorum.state import corosync_findings, quorum_findings, quorum_row
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary, RuleKind

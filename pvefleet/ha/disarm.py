@@ -18,13 +18,13 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.corosync import COROSYNC
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import COROSYNC
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
-from pvefleet.guests import guest_state
-from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.steps import guest_state
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import disarm_steps, impact, saved_states, systemd_services
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.resource_steps import IGNORED, STARTED, ha_manager_node, settings_of

@@ -11,18 +11,18 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.network.links import link_rows
+from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.releases import lacks_disarm_command
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.findings.restart import HA_NOT_DISARMABLE
 from pvefleet.ha import saved_states, systemd_services
 

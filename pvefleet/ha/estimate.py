@@ -9,15 +9,15 @@ from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.releases import CRM_COUNTS_ALL_GUESTS_SINCE, pve_release
 from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
-from pvefleet.guests.fit import Fit, doubt_findings
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import memory_mib
 from pvefleet.guests.needs import MIB
-from pvefleet.guests.node_fit import can_migrate, can_recover
+from pvefleet.guests.placement.fit import Fit, doubt_findings
+from pvefleet.guests.placement.node_fit import can_migrate, can_recover
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome, simulate_crm
 from pvefleet.ha.node_selection import Capacity, NodeLoads, placement_constraints
 from pvefleet.ha.rule_request import sid_of

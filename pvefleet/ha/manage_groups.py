@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import Details, GuestMove
+from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
@@ -18,7 +18,7 @@ from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
-from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import estimate, impact, resource_steps, rule_steps
 from pvefleet.ha.manage_rules import READS
 from pvefleet.ha.resource_steps import HaSettings, ResourceChange, settings_of

@@ -18,21 +18,21 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
-from pvefleet.guests import guest_state, pending_imports
+from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.other_site import require_not_held
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, jobs_of
 from pvefleet.guests.selector import parse
-from pvefleet.guests.snapshot_disks import cached_replication_view, jobs_of
-from pvefleet.guests.state_deviations import GuestPromise
+from pvefleet.guests.steps import guest_state, pending_imports
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import impact, resource_steps, rule_steps
 from pvefleet.ha.forced_stop import shutdown_finding
 from pvefleet.ha.resource_steps import DEFAULTS, DISABLED, IGNORED, STARTED, STOPPED, HaSettings, ResourceChange

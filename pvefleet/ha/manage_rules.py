@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import Details, GuestMove
+from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
@@ -17,14 +17,14 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import NODE_PRIORITIES_EQUALIZED, RULE_WITHOUT_NODE, RULE_WOULD_CONFLICT
-from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import estimate, impact, rule_steps
 from pvefleet.ha.resource_steps import ha_manager_node
 from pvefleet.ha.rule_compliance import evaluate_rules, resolve_rules

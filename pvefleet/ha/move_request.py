@@ -23,8 +23,8 @@ from pvefleet.findings.drain import (
     HA_WOULD_MIGRATE_BACK,
     OTHER_RESOURCES_MIGRATE_TOO,
 )
-from pvefleet.guests import guest_state, pending_imports
-from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.steps import guest_state, pending_imports
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import crm_commands
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.report import RuleKind

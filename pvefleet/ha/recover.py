@@ -19,15 +19,15 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.findings.guest_power import GUEST_IS_LOCKED
 from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
-from pvefleet.guests import guest_state, pending_imports
-from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.lock_kinds import unlock_advice
+from pvefleet.guests.locks.kinds import unlock_advice
+from pvefleet.guests.steps import guest_state, pending_imports
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import crm_commands, impact, rule_steps
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.recover_diagnosis import READS, StuckResource, diagnose_resource, smallest_relaxation

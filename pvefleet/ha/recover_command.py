@@ -7,10 +7,10 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.run import PlanReport, RunReport
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.cluster.runs.report import PlanReport, RunReport
 from pvefleet.core.errors import ExitCode, Refused, UsageError
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet

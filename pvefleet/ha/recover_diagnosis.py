@@ -12,15 +12,15 @@ from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.room import ROOM
-from pvefleet.guests.fit import Doubt
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.listing import match_guests
-from pvefleet.guests.lock_kinds import unlock_advice
-from pvefleet.guests.node_fit import can_recover, needs_of
+from pvefleet.guests.locks.kinds import unlock_advice
+from pvefleet.guests.placement.fit import Doubt
+from pvefleet.guests.placement.node_fit import can_recover, needs_of
 from pvefleet.guests.selector import parse
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.forecast import OutcomeKind

@@ -22,8 +22,8 @@ from pvefleet.engine import attempts
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import FOLDER
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.node_runtime.scripts import shell_script
 
 IGNORED = "ignored"

@@ -8,12 +8,12 @@ from typing import Any
 
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.membership import Membership
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.ha import HaFacts
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.pve.ha import HaFacts
 from pvefleet.findings.ha import (
     CONFLICTING_RULE_IGNORED,
     FENCE_CFG_UNUSED,

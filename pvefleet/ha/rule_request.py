@@ -18,10 +18,10 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import Selector, TermKind, parse
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.ha.report import RuleKind
 from pvefleet.ha.rule_compliance import all_constraints
 from pvefleet.ha.rule_settings import NEGATIVE, RuleSettings

@@ -8,18 +8,18 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA, HA_HISTORY
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.host.services import UNIT_JOURNALS
 from pvefleet.facts.isolation import ISOLATION
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.services import UNIT_JOURNALS
+from pvefleet.facts.pve.ha import HA, HA_HISTORY
 from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.real_state_findings import stopped_ha_guest_findings
-from pvefleet.guests.replication_coverage import coverage_findings
+from pvefleet.guests.replicas.coverage import coverage_findings
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.guests.selector import ALL_GUESTS, parse
-from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.report import HaReport

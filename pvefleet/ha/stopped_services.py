@@ -8,10 +8,10 @@ from __future__ import annotations
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import HaModel, HaNode
-from pvefleet.cluster.unit_failures import failure_lines
+from pvefleet.cluster.nodes.unit_failures import failure_lines
 from pvefleet.core.advice import Fix, manual_step, native_step, remark
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
-from pvefleet.facts.services import UNIT_JOURNALS
+from pvefleet.facts.host.services import UNIT_JOURNALS
 
 WATCHDOG_MUX, CRM, LRM = "watchdog-mux", "pve-ha-crm", "pve-ha-lrm"
 _UP = ("active", "activating", "reloading")

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.ha_model import HaModel, build_ha_model, is_lrm_cleanly_stopped
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.releases import lacks_disarm_command
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.procedure import Command

@@ -6,23 +6,23 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.quorum import quorum_row
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
+from pvefleet.cluster.quorum.state import quorum_row
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.unread_sources import require_read
-from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY, REMAINING_NODES_LOSE_QUORUM
-from pvefleet.guests.fit import Doubt, doubt_findings
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.ha import estimate
 from pvefleet.ha.estimate import Estimate, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome

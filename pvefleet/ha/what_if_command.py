@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from pvefleet.core.errors import UsageError
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.rule_request import RuleRequest
 from pvefleet.ha.rules_command import add_rule

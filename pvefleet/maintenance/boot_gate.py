@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import PROGRAM

@@ -23,8 +23,8 @@ from pvefleet.cluster import ceph_faults, ceph_health
 from pvefleet.cluster.verdict import MET, Check, Verdict
 from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Command, Step
-from pvefleet.facts.ceph import CEPH, CEPH_STOP, NOOUT_KEY
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP, NOOUT_KEY
 from pvefleet.findings.ceph import CEPH_NEEDS_NODE, REBOOT_CANNOT_FINISH, SINGLE_REPLICA_DURING_OUTAGE
 from pvefleet.findings.drain import CEPH_STATUS_UNKNOWN
 

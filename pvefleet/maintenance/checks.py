@@ -10,9 +10,9 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, fi
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
-from pvefleet.facts.guest_tasks import GUEST_TASKS, GuestTask
-from pvefleet.guests import gates
+from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.guests.steps import gates
 from pvefleet.ha.report import Maintenance
 from pvefleet.ha.report_rows import active_resources_on, node_rows
 from pvefleet.migration.destination import MigrationMode, destination

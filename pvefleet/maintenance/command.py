@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from pvefleet.app.change import run_context_for
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM

@@ -6,10 +6,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.nodes import ssh_trust
+from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
@@ -18,12 +18,12 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE, HA_NOT_PROCESSING_COMMANDS
-from pvefleet.guests.downtime import impact_line, migration_impact
-from pvefleet.guests.gates import format_vmids, guest_owners, has_quorum
-from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.pending_imports import stale_import_findings
 from pvefleet.guests.startup import shutdown_timeout
+from pvefleet.guests.steps.downtime import impact_line, migration_impact
+from pvefleet.guests.steps.gates import format_vmids, guest_owners, has_quorum
+from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.pending_imports import stale_import_findings
 from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.node_selection import placement_constraints

@@ -17,7 +17,7 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -25,11 +25,11 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import cluster_storages
 from pvefleet.failover.decision import NotMoved
 from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
-from pvefleet.guests.fit import Doubt, Fit, doubt_findings
-from pvefleet.guests.gates import eligible_target_nodes, quorate_nodes
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.replication_coverage import first_volume, is_shared, split_properties
+from pvefleet.guests.placement.fit import Doubt, Fit, doubt_findings
+from pvefleet.guests.replicas.coverage import first_volume, is_shared, split_properties
+from pvefleet.guests.steps.gates import eligible_target_nodes, quorate_nodes
 from pvefleet.ha.estimate import BASIC, STATIC, estimate_placement, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
 from pvefleet.ha.resource_steps import STARTED, STOPPED, HaSettings, settings_of

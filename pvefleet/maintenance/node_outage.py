@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from pvefleet.cluster import cluster_health, votes
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.quorum import votes
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
-from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM

@@ -12,17 +12,17 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Step, Use
 from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guest_tasks import GUEST_TASKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.room import ROOM
-from pvefleet.guests import gates, guest_state
-from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.pending_imports import no_stale_import
-from pvefleet.guests.replica_fit import REPLICA_READS
+from pvefleet.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.guests.steps import gates, guest_state
+from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.pending_imports import no_stale_import
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.maintenance import checks, rule_steps
 from pvefleet.maintenance.drain_plan import DrainPlan

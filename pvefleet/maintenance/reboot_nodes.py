@@ -11,9 +11,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import cluster_health, next_boot, qdevice, votes
-from pvefleet.cluster.run import Details
-from pvefleet.cluster.timers import cluster_timers
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.nodes import next_boot
+from pvefleet.cluster.quorum import qdevice, votes
+from pvefleet.cluster.quorum.timers import cluster_timers
+from pvefleet.cluster.runs.report import Details
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -24,13 +26,13 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import RESUME_FROM_ANOTHER_HOST
-from pvefleet.guests import guest_state
-from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.steps import guest_state
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import disarm_steps
 from pvefleet.maintenance import (
     boot_gate,

@@ -10,7 +10,7 @@ from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.node_fit import can_recover
+from pvefleet.guests.placement.node_fit import can_recover
 from pvefleet.ha.estimate import move_findings
 from pvefleet.ha.report import RuleKind
 from pvefleet.ha.rule_compliance import resolve_rules

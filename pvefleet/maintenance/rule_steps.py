@@ -16,8 +16,8 @@ from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_tasks import GUEST_TASKS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.drain import RULE_SUSPENDED
 from pvefleet.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
 from pvefleet.ha.estimate import estimate_placement, move_findings

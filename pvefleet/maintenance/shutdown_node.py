@@ -8,7 +8,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import ceph_health, cluster_health
-from pvefleet.cluster.run import Details
+from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -18,11 +18,11 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
-from pvefleet.guests import guest_state
+from pvefleet.guests.steps import guest_state
 from pvefleet.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps
 from pvefleet.maintenance.drain_plan import READS, DrainPlan, drain_impact, plan_drain, plan_rows
 from pvefleet.maintenance.guest_verdicts import guest_verdicts

@@ -20,12 +20,12 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests import GUESTS
-from pvefleet.guests import gates, guest_lanes, start_stop
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.guest_marks import TYPE_LABELS
-from pvefleet.guests.pending_imports import no_import_where_ha_starts
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.guests.steps import gates, guest_lanes, start_stop
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.guests.steps.pending_imports import no_import_where_ha_starts
 from pvefleet.ha import crm_commands, resource_steps
 from pvefleet.ha.resource_steps import IGNORED, STARTED, STOPPED, ResourceChange, settings_of
 from pvefleet.maintenance.checks import passes_or_guest_left

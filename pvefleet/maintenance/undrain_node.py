@@ -10,10 +10,10 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import Details, GuestMove
+from pvefleet.cluster.nodes import ssh_trust
+from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, is_blocked
 from pvefleet.core.advice import NextStep, remark, suggest
 from pvefleet.core.errors import Refused
@@ -22,15 +22,15 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
-from pvefleet.guests import gates, guest_state, pending_imports
-from pvefleet.guests.downtime import impact_line, migration_impact
-from pvefleet.guests.fit import doubt_findings
-from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.backup.other_site import site_held_for
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.other_site import site_held_for
+from pvefleet.guests.placement.fit import doubt_findings
+from pvefleet.guests.steps import gates, guest_state, pending_imports
+from pvefleet.guests.steps.downtime import impact_line, migration_impact
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.estimate import estimate_placement

@@ -10,8 +10,8 @@ from typing import Any
 
 from parsers.apt_get_s import PackageChange, Upgrade
 from pvefleet.cluster.membership import is_standalone_host
-from pvefleet.cluster.package_report import NodePackages
-from pvefleet.cluster.run import SKIPPED, Details
+from pvefleet.cluster.runs.package_report import NodePackages
+from pvefleet.cluster.runs.report import SKIPPED, Details
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
@@ -19,9 +19,9 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Step
+from pvefleet.facts.boot.next_boot import NEXT_BOOT, NextBoot
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
-from pvefleet.facts.next_boot import NEXT_BOOT, NextBoot
-from pvefleet.facts.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE
+from pvefleet.facts.host.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE
 from pvefleet.findings.reboots import REBOOT_NOT_NEEDED
 from pvefleet.maintenance import update_packages
 

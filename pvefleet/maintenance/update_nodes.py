@@ -11,13 +11,14 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import cluster_health, qdevice, votes
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import is_standalone_host, membership
-from pvefleet.cluster.run import Details
-from pvefleet.cluster.timers import cluster_timers
+from pvefleet.cluster.quorum import qdevice, votes
+from pvefleet.cluster.quorum.timers import cluster_timers
+from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
-from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -29,19 +30,19 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
-from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.packages import SERVICES
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.host.packages import SERVICES
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.section import Reads
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.findings.ha import NO_CRM_MASTER
 from pvefleet.findings.node import UNREACHABLE_BUT_MEMBER
 from pvefleet.findings.quorum import QUORUM_LOST
 from pvefleet.findings.restart import RESTART_LOSES_QUORUM, RESTART_WATCHDOG_ARMED
-from pvefleet.guests import guest_state
-from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.guests.steps import guest_state
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.maintenance import boot_gate, update_need, update_packages

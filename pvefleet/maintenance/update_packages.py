@@ -10,7 +10,8 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 
 from parsers.apt_get_s import PackageChange, Upgrade
-from pvefleet.cluster import cluster_health, detached_tasks
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
@@ -20,13 +21,13 @@ from pvefleet.core.versions import version_numbers
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts, node_value
-from pvefleet.facts.detached import FOLDER, TASKS
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.guest_tasks import GUEST_TASKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.packages import BEFORE_UPGRADE, LIST_VERSIONS, LISTS_READ, PACKAGES, UPGRADED, PackageState
-from pvefleet.facts.packages import UPGRADE as UPGRADE_SECTION
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.host.packages import BEFORE_UPGRADE, LIST_VERSIONS, LISTS_READ, PACKAGES, UPGRADED, PackageState
+from pvefleet.facts.host.packages import UPGRADE as UPGRADE_SECTION
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.detached import FOLDER, TASKS
 from pvefleet.findings.reboots import (
     PACKAGES_PARTLY_INSTALLED,
     UPGRADE_IS_MAJOR,

@@ -7,12 +7,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pvefleet.cluster.addresses import find_own_address, own_addresses
-from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_standing import cluster_conf, restrict_to_nodelist
+from pvefleet.cluster.network.addresses import find_own_address, own_addresses
+from pvefleet.cluster.network.links import link_rows
+from pvefleet.cluster.nodes.ssh_trust import may_log_in
+from pvefleet.cluster.nodes.standing import cluster_conf, restrict_to_nodelist
 from pvefleet.cluster.report import LinkState
-from pvefleet.cluster.ssh_trust import may_log_in
 from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.node import Node, Outcome
 from pvefleet.corosync.link_edit import link_port

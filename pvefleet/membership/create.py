@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster.detached_tasks import is_not_running
+from pvefleet.cluster.runs.detached_tasks import is_not_running
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -15,8 +15,8 @@ from pvefleet.engine import detached
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.quorum.preflight import PREFLIGHT
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
 from pvefleet.membership import join_checks as joining
 from pvefleet.membership import preflight

@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import count
 from pvefleet.corosync.rollback_timer import LOCK_FUNCTIONS
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Step
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.quorum.preflight import PREFLIGHT
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
 from pvefleet.membership import join_checks as joining
 from pvefleet.membership import removal

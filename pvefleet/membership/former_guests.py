@@ -8,22 +8,22 @@ from enum import Enum, auto
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_standing import cluster_conf
+from pvefleet.cluster.nodes.standing import cluster_conf
 from pvefleet.cluster.unreplicated import displaced_guests, overwrite_cause
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.joining import JOIN_OVERWRITES_DATA
 from pvefleet.findings.preflight import GUESTS_UNDER_SAME_NODE_NAME
-from pvefleet.guests.lost_disks import datasets_of_guest, guests_without_disks
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.replication_coverage import dataset_of, local_disks
-from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.guests.unavailable_pools import POOL_IS_LOST, UnavailablePool, unavailable_pool
+from pvefleet.guests.replicas.coverage import dataset_of, local_disks
+from pvefleet.guests.replicas.lost_disks import datasets_of_guest, guests_without_disks
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool, unavailable_pool
 from pvefleet.membership.join_premise import InheritedGuests
 
 DISK_SECTIONS = (GUEST_CONFIGS, REPLICATION)

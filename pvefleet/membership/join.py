@@ -15,10 +15,10 @@ from typing import ClassVar
 
 from parsers.corosync_conf import ConfQdevice
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster import detached_tasks as detached
-from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
-from pvefleet.cluster.qdevice import algorithm_suits_node_count
-from pvefleet.cluster.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
+from pvefleet.cluster.nodes.standing import cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.cluster.quorum.qdevice import algorithm_suits_node_count
+from pvefleet.cluster.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
+from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -31,9 +31,9 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.preflight import PREFLIGHT
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Login, Section
 from pvefleet.findings.preflight import CLUSTER_HAS_QDEVICE
 from pvefleet.membership import join_checks as joining

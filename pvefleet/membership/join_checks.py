@@ -10,10 +10,10 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_standing import node_standing, restrict_to_nodelist
-from pvefleet.cluster.reinstalled import reinstalled_nodes
+from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
+from pvefleet.cluster.nodes.standing import node_standing, restrict_to_nodelist
+from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts

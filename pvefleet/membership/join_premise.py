@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from pvefleet.cluster.totem import Timers
+from pvefleet.cluster.quorum.totem import Timers
 from pvefleet.core.stored_names import stored_as
 from pvefleet.membership.preflight_records import Candidate
 

@@ -8,7 +8,7 @@ from pvefleet.access.prepare.local_key import key_label
 from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command
-from pvefleet.facts.detached import UNIT
+from pvefleet.facts.runs.detached import UNIT
 from pvefleet.membership.join_checks import JOIN_TASK
 from pvefleet.membership.preflight_records import Candidate
 from pvefleet.node_runtime.scripts import shell_script

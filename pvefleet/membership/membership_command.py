@@ -9,7 +9,7 @@ from pathlib import Path
 from pvefleet.app.change import ProcedureWithFacts
 from pvefleet.app.polling import start_poll
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_standing import cluster_conf, nodes_of_unknown_standing, without_unjoined_nodes
+from pvefleet.cluster.nodes.standing import cluster_conf, nodes_of_unknown_standing, without_unjoined_nodes
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import NodeEntry
@@ -18,7 +18,7 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.evidence.command import parse_off_statements
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.run_storage import RUN_STORAGE
+from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.membership.candidates import select_candidates, with_default_link
 from pvefleet.membership.create import CreateCluster

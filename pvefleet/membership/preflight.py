@@ -11,17 +11,17 @@ from dataclasses import replace
 from parsers.corosync_conf import CorosyncConf, Section
 from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.authkeys import authkey_findings
-from pvefleet.cluster.links import link_findings, link_rows
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_standing import cluster_conf, node_standing, nodes_of_unknown_standing, restrict_to_nodelist
-from pvefleet.cluster.qdevice import configured_qdevice_votes
-from pvefleet.cluster.reinstalled import reinstalled_nodes
+from pvefleet.cluster.network.links import link_findings, link_rows
+from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
+from pvefleet.cluster.nodes.standing import cluster_conf, node_standing, nodes_of_unknown_standing, restrict_to_nodelist
+from pvefleet.cluster.quorum.authkeys import authkey_findings
+from pvefleet.cluster.quorum.qdevice import configured_qdevice_votes
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.corosync import ConfFile
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.findings.preflight import (
     ALREADY_A_MEMBER,
     CLUSTER_HAS_QDEVICE,

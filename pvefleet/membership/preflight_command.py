@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from pvefleet.cluster.node_standing import node_standing, restrict_to_nodelist
+from pvefleet.cluster.nodes.standing import node_standing, restrict_to_nodelist
 from pvefleet.cluster.report import SuiteTest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import node_key
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.ha import HA
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.membership import connectivity
 from pvefleet.membership.candidates import select_candidates, with_default_link

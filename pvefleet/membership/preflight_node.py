@@ -6,15 +6,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.addresses import find_own_address, own_addresses, parse_address
-from pvefleet.cluster.node_standing import node_standing
+from pvefleet.cluster.network.addresses import find_own_address, own_addresses, parse_address
+from pvefleet.cluster.nodes.standing import node_standing
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.implied_storage import IMPLIED
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.preflight import PreflightFacts
+from pvefleet.facts.quorum.preflight import PreflightFacts
+from pvefleet.facts.storage.implied import IMPLIED
 from pvefleet.findings.health import NTP_NOT_SYNCHRONIZED
 from pvefleet.findings.preflight import (
     BRIDGE_MISSING,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.cluster.node_standing import Standing as Standing
+from pvefleet.cluster.nodes.standing import Standing as Standing
 from pvefleet.cluster.report import ClusterReport, LinkAddress, SuiteTest
 
 SLOW_LINK_MS = 5.0

@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster.identity import identity_findings
-from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.cluster.nodes.ssh_trust import host_key_findings
+from pvefleet.cluster.nodes.standing import cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.report import LinkAddress, SuiteOutcome, SuiteTest
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.ssh_trust import host_key_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.corosync import ConfFile
+from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.findings.preflight import ACCEPTANCE_TEST_FAILS
 from pvefleet.membership import join_checks as joining
 from pvefleet.membership import preflight, preflight_network

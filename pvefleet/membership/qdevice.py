@@ -12,8 +12,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster.detached_tasks import is_not_running, not_failed
-from pvefleet.cluster.timers import cluster_timers
+from pvefleet.cluster.quorum.timers import cluster_timers
+from pvefleet.cluster.runs.detached_tasks import is_not_running, not_failed
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -25,8 +25,8 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.qnetd import KEY_TRANSFER_FILE, QNETD
+from pvefleet.facts.quorum.qnetd import KEY_TRANSFER_FILE, QNETD
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
 from pvefleet.membership import qnetd_checks, removal
 from pvefleet.membership.qdevice_steps import (

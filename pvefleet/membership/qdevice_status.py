@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.qdevice import qdevice_row
+from pvefleet.cluster.quorum.qdevice import qdevice_row
 from pvefleet.cluster.report import ClusterReport, QdeviceRow
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.qnetd import QnetdFacts
+from pvefleet.facts.quorum.qnetd import QnetdFacts
 from pvefleet.findings.architecture import EVEN_VOTES, QDEVICE_VOTES_MISMATCH, TWO_NODES_WITHOUT_QDEVICE
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.membership import qnetd_checks

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.detached_tasks import is_not_running, not_failed
-from pvefleet.cluster.node_standing import check_cluster_nodes
-from pvefleet.cluster.qdevice import is_qdevice_voting
+from pvefleet.cluster.nodes.standing import check_cluster_nodes
+from pvefleet.cluster.quorum.qdevice import is_qdevice_voting
+from pvefleet.cluster.runs.detached_tasks import is_not_running, not_failed
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Step
-from pvefleet.facts.detached import TASKS
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.membership import removal
 
 QDEVICE_TASK = "qdevice"

@@ -5,15 +5,15 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterator, Sequence
 
-from pvefleet.cluster.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.membership import newest_corosync_conf
-from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
-from pvefleet.cluster.qdevice import is_qdevice_voting
+from pvefleet.cluster.nodes.standing import cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.cluster.quorum.qdevice import is_qdevice_voting
+from pvefleet.cluster.runs.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.qnetd import QnetdFacts, QnetdServer, QnetdSide
+from pvefleet.facts.quorum.qnetd import QnetdFacts, QnetdServer, QnetdSide
 from pvefleet.findings.qdevice import (
     NO_ADDRESS_ON_LINK_0,
     NO_LOGIN_AT_QNETD,

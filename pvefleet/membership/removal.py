@@ -6,11 +6,11 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.membership import in_no_cluster, is_in_nodelist, membership, newest_corosync_conf
-from pvefleet.cluster.node_references import find_node_references, is_ssh_key_of
-from pvefleet.cluster.node_standing import Standing, node_standing
-from pvefleet.cluster.qdevice import algorithm_suits_node_count, configured_qdevice_votes
+from pvefleet.cluster.nodes.references import find_node_references, is_ssh_key_of
+from pvefleet.cluster.nodes.standing import Standing, node_standing
+from pvefleet.cluster.quorum import expected_votes as expected
+from pvefleet.cluster.quorum.qdevice import algorithm_suits_node_count, configured_qdevice_votes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 

@@ -12,12 +12,12 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import expected_votes as expected
-from pvefleet.cluster import votes
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.run import Details
-from pvefleet.cluster.timers import cluster_timers
+from pvefleet.cluster.quorum import expected_votes as expected
+from pvefleet.cluster.quorum import votes
+from pvefleet.cluster.quorum.timers import cluster_timers
+from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
@@ -30,14 +30,15 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Command, Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
-from pvefleet.facts.mentions import MENTIONS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.mentions import MENTIONS
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
 from pvefleet.findings.removal import LEAVING_NODE_HAS_GUESTS
-from pvefleet.guests import guest_state, last_copy
-from pvefleet.guests.replica_fit import REPLICA_READS
+from pvefleet.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.guests.replicas import last_copy
+from pvefleet.guests.steps import guest_state
 from pvefleet.maintenance.checks import ha_guests_have_left
 from pvefleet.maintenance.drain_plan import READS, drain_findings, drain_impact, plan_drain
 from pvefleet.maintenance.guest_verdicts import guest_verdicts

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster import cluster_health, node_references
-from pvefleet.cluster import expected_votes as expected
+from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import is_in_nodelist, membership
-from pvefleet.cluster.node_standing import node_standing
+from pvefleet.cluster.nodes import references as node_references
+from pvefleet.cluster.nodes.standing import node_standing
+from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.core.advice import manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -34,9 +35,9 @@ from pvefleet.findings.removal import (
     QDEVICE_REMOVED_WITH_NODE,
     REMAINING_NODE_WOULD_SELF_FENCE,
 )
-from pvefleet.guests import last_copy
-from pvefleet.guests.replication_jobs import effective_target
-from pvefleet.guests.replication_view import replication_view
+from pvefleet.guests.replicas import last_copy
+from pvefleet.guests.replicas.jobs import effective_target
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.membership import removal
 from pvefleet.membership.preflight_records import Standing
 

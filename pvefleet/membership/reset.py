@@ -8,8 +8,8 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.access.prepare.local_key import KEYS_DIR
-from pvefleet.cluster import detached_tasks
 from pvefleet.cluster.membership import is_in_nodelist
+from pvefleet.cluster.runs import detached_tasks
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -18,12 +18,12 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import REFUSED, Command, Confirmation, Lane, Procedure, Step, Traits
-from pvefleet.facts import alerts, black_box
+from pvefleet.facts.agent import alerts, black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS, UNIT
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.preflight import PREFLIGHT
+from pvefleet.facts.runs.detached import TASKS, UNIT
 from pvefleet.facts.section import Login, Section
 from pvefleet.membership import reset_checks
 from pvefleet.membership.join_checks import JOIN_TASK

@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterator
 
 from parsers.guest_conf import GuestConf
 from parsers.pmxcfs_vmlist import VmListEntry
-from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.cluster.membership import in_no_cluster
-from pvefleet.cluster.node_standing import cluster_conf, node_standing
+from pvefleet.cluster.nodes.standing import cluster_conf, node_standing
+from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
@@ -29,7 +29,7 @@ from pvefleet.findings.separation import (
     STILL_IN_NODELIST,
 )
 from pvefleet.guests.outside_nodes import same_guest
-from pvefleet.guests.replication_coverage import is_shared
+from pvefleet.guests.replicas.coverage import is_shared
 from pvefleet.membership.join_checks import login_works
 from pvefleet.membership.preflight_records import Standing
 from pvefleet.membership.removal import is_node_quorate

@@ -19,30 +19,31 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.health import HOST_KEY
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.health import HOST_KEY
+from pvefleet.facts.pve.ha import HA
 from pvefleet.failover.decide import cluster_storages, why_left_to_ha
 from pvefleet.failover.decision import Risk
 from pvefleet.failover.from_replica import ReplicaRecovery, plan_replica_recovery
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
-from pvefleet.guests import guest_lanes, startup
-from pvefleet.guests.fit import Doubt, Fit, Need, Obstacle
+from pvefleet.guests import startup
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.migration_volumes import fully_copied_disks, sent_by_zfs
 from pvefleet.guests.needs import Needs
-from pvefleet.guests.node_fit import can_migrate, can_start, migrating_guest, needs_of
-from pvefleet.guests.replica_fit import REPLICA_READS, PlannedReplica, overwrite_findings, why_unsendable
-from pvefleet.guests.replicas import replica_of
-from pvefleet.guests.replication_coverage import dataset_of
-from pvefleet.guests.replication_jobs import effective_target, quorate_view
-from pvefleet.guests.replication_view import JobPlace, ReplicationView
-from pvefleet.guests.target_node import TargetNode, target_node
-from pvefleet.guests.unavailable_pools import UnavailablePool
-from pvefleet.guests.unreplicated_data import Pool, pool_of, unavailable_for_guest
+from pvefleet.guests.placement.fit import Doubt, Fit, Need, Obstacle
+from pvefleet.guests.placement.migration_volumes import fully_copied_disks, sent_by_zfs
+from pvefleet.guests.placement.node_fit import can_migrate, can_start, migrating_guest, needs_of
+from pvefleet.guests.placement.replica_fit import REPLICA_READS, PlannedReplica, overwrite_findings, why_unsendable
+from pvefleet.guests.placement.target_node import TargetNode, target_node
+from pvefleet.guests.replicas.coverage import dataset_of
+from pvefleet.guests.replicas.jobs import effective_target, quorate_view
+from pvefleet.guests.replicas.model import JobPlace, ReplicationView
+from pvefleet.guests.replicas.state import replica_of
+from pvefleet.guests.replicas.unavailable_pools import UnavailablePool
+from pvefleet.guests.replicas.unreplicated import Pool, pool_of, unavailable_for_guest
+from pvefleet.guests.steps import guest_lanes
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.replication import run_checks
 

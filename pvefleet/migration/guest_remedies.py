@@ -17,15 +17,15 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, with_program_name
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.cpu_models import required_cpu_flags
-from pvefleet.guests.fit import Fit, Need, Obstacle
-from pvefleet.guests.gates import format_vmids
-from pvefleet.guests.guest_lanes import PROGRAMS
-from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.lock_kinds import HIBERNATED, unlock_advice
+from pvefleet.guests.locks.kinds import HIBERNATED, unlock_advice
 from pvefleet.guests.needs import passthrough_devices
-from pvefleet.guests.node_fit import can_migrate, can_recover
-from pvefleet.guests.target_node import target_node
+from pvefleet.guests.placement.fit import Fit, Need, Obstacle
+from pvefleet.guests.placement.node_fit import can_migrate, can_recover
+from pvefleet.guests.placement.target_node import target_node
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.ha.crm_commands import resource_accepts_commands
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.ha.rule_request import sid_of

@@ -6,15 +6,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pvefleet.cluster import ssh_trust
+from pvefleet.cluster.nodes import ssh_trust
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
-from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.steps.downtime import impact_line, migration_impact
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
 from pvefleet.ha.rule_request import sid_of

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import detached_tasks as detached
-from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.nodes import ssh_trust
 from pvefleet.cluster.releases import release_of
-from pvefleet.cluster.run import Details, GuestMove
+from pvefleet.cluster.runs import detached_tasks as detached
+from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
@@ -28,27 +28,28 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Command, Confirmation, Lane, NothingToDo, Procedure, Step, Traits
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.health import HOST_KEY
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.health import HOST_KEY
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import from_replica, salvage
 from pvefleet.failover.data_loss import worst_loss
 from pvefleet.failover.from_replica import ReplicaRecovery
 from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST, UNREPLICATED_DATA
 from pvefleet.findings.guest_power import GUEST_IS_LOCKED
-from pvefleet.guests import gates, guest_lanes, guest_marks, guest_state, last_copy, power_tasks
-from pvefleet.guests.downtime import impact_line, migration_impact
-from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
-from pvefleet.guests.guest_marks import TYPE_LABELS
-from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.guests.leftovers import guest_repairs
-from pvefleet.guests.pending_imports import stale_import_findings, unread_import_findings, with_migration_gate
-from pvefleet.guests.replica_fit import REPLICA_READS, deletion_notes, run_loses_no_data
-from pvefleet.guests.replication_view import JobPlace, replication_view
+from pvefleet.guests.placement.replica_fit import REPLICA_READS, deletion_notes, run_loses_no_data
+from pvefleet.guests.replicas import last_copy
+from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.guests.steps import gates, guest_lanes, guest_marks, guest_state, power_tasks
+from pvefleet.guests.steps.downtime import impact_line, migration_impact
+from pvefleet.guests.steps.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.leftovers import guest_repairs
+from pvefleet.guests.steps.pending_imports import stale_import_findings, unread_import_findings, with_migration_gate
 from pvefleet.ha import move_request
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.migration.destination import Migration, MigrationMode

@@ -17,11 +17,11 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import why_left_to_ha
 from pvefleet.failover.decision import NotMoved
 from pvefleet.failover.from_replica import ReplicaRecovery
-from pvefleet.guests.fit import Doubt, Fit, doubt_findings
-from pvefleet.guests.gates import eligible_target_nodes
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.listing import memory_mib, selector_scope
+from pvefleet.guests.placement.fit import Doubt, Fit, doubt_findings
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
+from pvefleet.guests.steps.gates import eligible_target_nodes
 from pvefleet.ha.crm_commands import crm_accepts_commands, resource_accepts_commands
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.ha.rule_request import sid_of

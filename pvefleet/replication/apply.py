@@ -7,25 +7,26 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster.ssh_trust import target_host_key_findings
+from pvefleet.cluster.nodes.ssh_trust import target_host_key_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.health import HOST_KEY
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.host.health import HOST_KEY
 from pvefleet.facts.section import Section
 from pvefleet.findings.jobs import JOBS_NOT_DECLARED
-from pvefleet.guests import last_copy, replication_jobs
-from pvefleet.guests.replica_fit import (
+from pvefleet.guests.placement.replica_fit import (
     REPLICA_READS,
     jobs_with_existing_replica,
     overwrite_findings,
     replica_fit_findings,
     run_loses_no_data,
 )
-from pvefleet.guests.replica_space import usage_lines
+from pvefleet.guests.placement.replica_space import usage_lines
+from pvefleet.guests.replicas import jobs as replication_jobs
+from pvefleet.guests.replicas import last_copy
 from pvefleet.replication.declared_jobs import Declaration, JobChange, diff_declared_jobs
 from pvefleet.replication.delete import job_removal_findings, unreplicated_data_lines
 from pvefleet.replication.job_schedule import schedule_findings

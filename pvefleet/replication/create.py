@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pvefleet.cluster.ssh_trust import target_host_key_findings
+from pvefleet.cluster.nodes.ssh_trust import target_host_key_findings
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -14,13 +14,13 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.health import HOST_KEY
+from pvefleet.facts.host.health import HOST_KEY
 from pvefleet.facts.section import Section
-from pvefleet.guests import replication_jobs
-from pvefleet.guests.replica_fit import REPLICA_READS, jobs_with_existing_replica, replica_fit_findings
-from pvefleet.guests.replica_space import usage_lines
-from pvefleet.guests.replication_jobs import JobSettings
-from pvefleet.guests.replication_view import JobPlace, ReplicationView
+from pvefleet.guests.placement.replica_fit import REPLICA_READS, jobs_with_existing_replica, replica_fit_findings
+from pvefleet.guests.placement.replica_space import usage_lines
+from pvefleet.guests.replicas import jobs as replication_jobs
+from pvefleet.guests.replicas.jobs import JobSettings
+from pvefleet.guests.replicas.model import JobPlace, ReplicationView
 from pvefleet.replication.job_schedule import schedule_findings
 from pvefleet.replication.steps import NewJob, create_step
 

@@ -17,8 +17,8 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
-from pvefleet.guests.replication_jobs import JobSettings, effective_target, next_job_id, settings_of
-from pvefleet.guests.replication_view import JobPlace, ReplicationView
+from pvefleet.guests.replicas.jobs import JobSettings, effective_target, next_job_id, settings_of
+from pvefleet.guests.replicas.model import JobPlace, ReplicationView
 from pvefleet.guests.selector import Lookup, parse
 
 

@@ -14,11 +14,12 @@ from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.jobs import JOB_CANNOT_BE_REMOVED_NOW, JOB_REMOVAL_EFFECT
-from pvefleet.guests import last_copy, replication_jobs
-from pvefleet.guests.replica_fit import REPLICA_READS
-from pvefleet.guests.replication_jobs import effective_target
-from pvefleet.guests.replication_view import ReplicationView
-from pvefleet.guests.unreplicated_data import pool_of, replicated_datasets, target_only_data
+from pvefleet.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.guests.replicas import jobs as replication_jobs
+from pvefleet.guests.replicas import last_copy
+from pvefleet.guests.replicas.jobs import effective_target
+from pvefleet.guests.replicas.model import ReplicationView
+from pvefleet.guests.replicas.unreplicated import pool_of, replicated_datasets, target_only_data
 from pvefleet.replication.steps import OldJob, RemovalMode, delete_step
 
 

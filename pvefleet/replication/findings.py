@@ -10,7 +10,7 @@ from typing import Any
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.membership import Membership
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
@@ -39,8 +39,8 @@ from pvefleet.findings.replication import (
     REPLICATION_TARGET_OFFLINE,
     SCHEDULE_MISLEADING,
 )
-from pvefleet.guests.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
-from pvefleet.guests.replication_view import ReplicationView, schedule_of
+from pvefleet.guests.replicas.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
+from pvefleet.guests.replicas.model import ReplicationView, schedule_of
 from pvefleet.replication.report import JobRow, JobState, NextRun
 from pvefleet.replication.rows import try_parse_schedule, why_job_cannot_run
 from pvefleet.replication.schedule_description import never_occurs, schedule_pitfalls

@@ -12,7 +12,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.findings.jobs import JOB_SCHEDULE
 from pvefleet.findings.replication import SCHEDULE_MISLEADING
-from pvefleet.guests.replication_view import ReplicationView
+from pvefleet.guests.replicas.model import ReplicationView
 from pvefleet.replication.schedule import Schedule
 from pvefleet.replication.schedule_description import describe_schedule, schedule_pitfalls, suggest_correction
 from pvefleet.replication.schedule_parser import ScheduleError, parse

@@ -13,8 +13,8 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.toml_file import read_toml
-from pvefleet.guests.replication_jobs import JobSettings
-from pvefleet.guests.replication_view import DEFAULT_SCHEDULE
+from pvefleet.guests.replicas.jobs import JobSettings
+from pvefleet.guests.replicas.model import DEFAULT_SCHEDULE
 from pvefleet.guests.selector import parse
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob

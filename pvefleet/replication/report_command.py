@@ -9,12 +9,12 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.facts import recording
-from pvefleet.facts.black_box import BLACK_BOX
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.agent.black_box import BLACK_BOX
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.isolation import ISOLATION
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.replay import recording
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import read_for_selector

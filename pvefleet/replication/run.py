@@ -9,18 +9,23 @@ from typing import ClassVar
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.ssh_trust import target_host_key_findings
+from pvefleet.cluster.nodes.ssh_trust import target_host_key_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import job_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.health import HOST_KEY
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.host.health import HOST_KEY
 from pvefleet.facts.section import Section
-from pvefleet.guests import replication_jobs
-from pvefleet.guests.replica_fit import REPLICA_READS, deletion_notes, overwrite_findings, unusable_replica_findings
-from pvefleet.guests.replication_view import JobPlace, ReplicationView
+from pvefleet.guests.placement.replica_fit import (
+    REPLICA_READS,
+    deletion_notes,
+    overwrite_findings,
+    unusable_replica_findings,
+)
+from pvefleet.guests.replicas import jobs as replication_jobs
+from pvefleet.guests.replicas.model import JobPlace, ReplicationView
 from pvefleet.replication import run_checks
 from pvefleet.replication.steps import COMMAND_TIMEOUT, READS
 

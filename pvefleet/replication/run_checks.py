@@ -12,9 +12,9 @@ from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.jobs import JOB_CANNOT_RUN_NOW
-from pvefleet.guests.replication_jobs import effective_target
-from pvefleet.guests.replication_view import JobPlace, Owner, ReplicationView
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.jobs import effective_target
+from pvefleet.guests.replicas.model import JobPlace, Owner, ReplicationView
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.replication.log_lines import diagnostic_lines, failure_reason
 from pvefleet.replication.rows import why_job_cannot_run
 

@@ -17,11 +17,12 @@ from pvefleet.core.formatting import listed
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import Access, Target, job_targets
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
-from pvefleet.guests import last_copy, replication_jobs
-from pvefleet.guests.replica_fit import REPLICA_READS, enabling_loses_no_data
-from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.guests.placement.replica_fit import REPLICA_READS, enabling_loses_no_data
+from pvefleet.guests.replicas import jobs as replication_jobs
+from pvefleet.guests.replicas import last_copy
+from pvefleet.guests.replicas.jobs import JobSettings
 
 READS = frozenset({REPLICATION})
 COMMAND_TIMEOUT = 30.0

@@ -14,19 +14,19 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
-from pvefleet.guests import replication_jobs
-from pvefleet.guests.replica_fit import (
+from pvefleet.guests.placement.replica_fit import (
     REPLICA_READS,
     deletion_notes,
     overwrite_findings,
     replica_fit_findings,
     run_loses_no_data,
 )
-from pvefleet.guests.replica_space import usage_lines
-from pvefleet.guests.replication_jobs import JobSettings, settings_of
-from pvefleet.guests.replication_view import JobPlace
+from pvefleet.guests.placement.replica_space import usage_lines
+from pvefleet.guests.replicas import jobs as replication_jobs
+from pvefleet.guests.replicas.jobs import JobSettings, settings_of
+from pvefleet.guests.replicas.model import JobPlace
 from pvefleet.replication.job_schedule import schedule_findings
 from pvefleet.replication.steps import disable_step, enable_step, update_step
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from pvefleet.cluster.ceph_health import HEALTHY_PG_STATES
 from pvefleet.core.formatting import listed
-from pvefleet.facts.separate_storages import STATUS_COMMAND
+from pvefleet.facts.storage.separate_storages import STATUS_COMMAND
 from pvefleet.runbooks.checks import shell_test
 from pvefleet.runbooks.filled import Check, Condition, NativeCommand
 from pvefleet.runbooks.values import GuestValue, NodeValue

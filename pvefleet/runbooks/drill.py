@@ -7,27 +7,27 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
+from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
+from pvefleet.cluster.quorum.timers import cluster_timers
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.timers import cluster_timers
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
-from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import duration, span
-from pvefleet.facts.backups import BACKUPS
+from pvefleet.facts.backup.backups import BACKUPS
+from pvefleet.facts.backup.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.restore_tests import RESTORE_TESTS, TrialOutcome, TrialResult
-from pvefleet.facts.room import ROOM
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover.decide import FailoverOptions, cluster_storages, cluster_time, decide_failover
 from pvefleet.failover.decision import NotMoved, Relocated
 from pvefleet.failover.start_steps import failover_waves
@@ -36,16 +36,16 @@ from pvefleet.findings.ha import REMAINING_NODES_LOSE_QUORUM
 from pvefleet.findings.kind import PlaceholderValue
 from pvefleet.findings.output import SOURCE_NOT_RECORDED
 from pvefleet.findings.restore_tests import LAST_RESTORE_TEST_FAILED
-from pvefleet.guests.backups import newest_backups
-from pvefleet.guests.fit import Doubt, doubt_findings
-from pvefleet.guests.gates import quorate_nodes
+from pvefleet.guests.backup.backups import newest_backups
+from pvefleet.guests.backup.restore_tests import is_test_guest, last_conclusive_test
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import Needs, needs_from_config
-from pvefleet.guests.node_fit import can_recover
-from pvefleet.guests.replicas import replica_of
-from pvefleet.guests.replication_view import ReplicationView, replication_view
-from pvefleet.guests.restore_tests import is_test_guest, last_conclusive_test
-from pvefleet.guests.unreplicated_data import pool_of
+from pvefleet.guests.placement.fit import Doubt, doubt_findings
+from pvefleet.guests.placement.node_fit import can_recover
+from pvefleet.guests.replicas.model import ReplicationView, replication_view
+from pvefleet.guests.replicas.state import replica_of
+from pvefleet.guests.replicas.unreplicated import pool_of
+from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if import keeps_quorum
 from pvefleet.ha.what_if_report import GuestForecast

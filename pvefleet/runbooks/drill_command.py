@@ -15,7 +15,7 @@ from pvefleet.core.inventory import Policy, node_key
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
-from pvefleet.facts.restore_tests import RESTORE_TESTS
+from pvefleet.facts.backup.trials import RESTORE_TESTS
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet

@@ -7,29 +7,29 @@ from dataclasses import replace
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.advice import Fix
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.objectives import GuestObjectives
-from pvefleet.facts.backup_jobs import BACKUP_JOBS
-from pvefleet.facts.backups import RESTORE_POINTS
+from pvefleet.facts.backup.backups import RESTORE_POINTS
+from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings import drill as kinds
 from pvefleet.findings import guest_restore, standby
 from pvefleet.findings.backups import BACKUP_EXEMPTION_IGNORED
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.findings.kind import Kind, PlaceholderValue
-from pvefleet.guests.gates import format_vmids
+from pvefleet.guests.backup.restore_points import restore_points
+from pvefleet.guests.backup.restore_tests import last_test_of_config
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.node_fit import can_start
-from pvefleet.guests.restore_points import restore_points
-from pvefleet.guests.restore_tests import last_test_of_config
-from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.guests.target_node import target_node
+from pvefleet.guests.placement.node_fit import can_start
+from pvefleet.guests.placement.target_node import target_node
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup, newest_points
 from pvefleet.recovery.guest_restore.decide import Decision, decide_restore

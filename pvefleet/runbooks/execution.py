@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from pvefleet.cluster.run import PASSED, SKIPPED, RunState
+from pvefleet.cluster.runs.report import PASSED, SKIPPED, RunState
 from pvefleet.core.confirmation import same_confirmation
 from pvefleet.engine.journal import Entry, awaiting
 from pvefleet.engine.state_machine import Phase

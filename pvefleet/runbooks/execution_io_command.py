@@ -9,7 +9,7 @@ from typing import Any
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.stored_run import stored_procedure
-from pvefleet.cluster.run import RunEvent, RunState
+from pvefleet.cluster.runs.report import RunEvent, RunState
 from pvefleet.core import failure_reason
 from pvefleet.core.errors import ExitCode, NodeError, Refused, Unreachable
 from pvefleet.core.node import Node

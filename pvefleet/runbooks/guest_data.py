@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.backups import newest_backups
+from pvefleet.guests.backup.backups import newest_backups
 from pvefleet.guests.inventory import guest_inventory
 
 _DISK_KEY = re.compile(r"(?:ide|sata|scsi|virtio)[0-9]+|rootfs")

@@ -21,9 +21,9 @@ from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.replication_coverage import is_shared
-from pvefleet.guests.replication_jobs import effective_target
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.coverage import is_shared
+from pvefleet.guests.replicas.jobs import effective_target
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 
 LabRequest = tuple[str, ...]
 """A request to the lab, such as ``("shell", NODE, TEXT)`` or ``("kill", NODE)``."""

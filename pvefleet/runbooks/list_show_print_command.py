@@ -10,9 +10,9 @@ from pvefleet.cluster.report_fields import cluster_name, common_fields, sort_by_
 from pvefleet.core.errors import Refused, SourceUnread, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
-from pvefleet.facts.backups import BACKUPS
+from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import matching
 from pvefleet.runbooks.filled import FilledRunbook

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine.journal import run_state
 from pvefleet.engine.journal_copies import KnownRun

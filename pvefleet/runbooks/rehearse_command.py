@@ -13,7 +13,7 @@ from pathlib import Path
 from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.runs import resume_run
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.core.finding import Finding, Severity

@@ -12,7 +12,7 @@ from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import require_consent
 from pvefleet.app.next_commands import resumable_without_terminal
 from pvefleet.app.registry import view_of
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, UsageError
 from pvefleet.core.program import PROGRAM

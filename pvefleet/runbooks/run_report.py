@@ -6,7 +6,7 @@ import json
 import shlex
 from collections.abc import Iterator
 
-from pvefleet.cluster.run import CLOSED, PASSED, RunReport, RunState, RunStep
+from pvefleet.cluster.runs.report import CLOSED, PASSED, RunReport, RunState, RunStep
 from pvefleet.core.advice import NextStep, hint_steps, pvefleet_step, remark, run_next, suggest
 from pvefleet.core.errors import NotUnderstood
 from pvefleet.core.program import PROGRAM

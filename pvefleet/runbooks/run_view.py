@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.run import RunEvent
+from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.core.formatting import duration, one_line
 from pvefleet.engine.state_machine import Phase
 from pvefleet.runbooks.filled import FilledRunbook, FilledStep

@@ -12,10 +12,10 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.inventory import Standby
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.standby import GUESTS_TAKEN_OVER
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.other_site import SiteGuests
+from pvefleet.guests.backup.other_site import SiteGuests
 from pvefleet.recovery.guest_restore.archive_command import read_archive_configs
 from pvefleet.recovery.guest_restore.choice import READS, Choice, choose_backups, points_to_read
 from pvefleet.recovery.guest_restore.listing_command import read_restore_points

@@ -14,10 +14,10 @@ from typing import Any
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
+from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.observation import NOT_KEPT, ProblemKind, Seen
-from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.runbooks import RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
 from pvefleet.guests.inventory import guest_inventory

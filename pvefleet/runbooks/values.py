@@ -17,17 +17,17 @@ from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.unreplicated import displaced_guests, failback_enabled, failback_group
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.facts.archive_configs import excluded_disks
+from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests import import_commands
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.replication_jobs import effective_target
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.jobs import effective_target
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startup_of
+from pvefleet.guests.steps import import_commands
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_storage, zfs_volumes
 from pvefleet.runbooks.ha_predictions import predict_ha_guests

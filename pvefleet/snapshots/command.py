@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from pvefleet.app.polling import start_poll
 from pvefleet.core.errors import UsageError
-from pvefleet.facts.run_storage import RUN_STORAGE
+from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.guest_lanes import Limits
 from pvefleet.guests.selector import parse
+from pvefleet.guests.steps.guest_lanes import Limits
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.snapshots.apply import ApplySnapshots
 from pvefleet.snapshots.create import CreateSnapshots

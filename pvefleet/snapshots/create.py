@@ -7,8 +7,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, ClassVar
 
-from pvefleet.cluster import detached_tasks as detached
-from pvefleet.cluster.run import Details
+from pvefleet.cluster.runs import detached_tasks as detached
+from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import is_blocked
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
@@ -21,17 +21,17 @@ from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.room import STORAGES
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.section import Section
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.snapshots import SNAPSHOT_NAME_TAKEN_ON_DISK, SNAPSHOTS_UNSUPPORTED
-from pvefleet.guests import guest_marks
-from pvefleet.guests.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.selection import SelectedGuests, select_guests
+from pvefleet.guests.steps import guest_marks
+from pvefleet.guests.steps.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.guests.storages import full_storage_findings
 from pvefleet.snapshots import snapshot_guests
 from pvefleet.snapshots.create_checks import name_conflicts_on_disk, snapshot_blockers

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from parsers.storage_cfg import Storage
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replication_coverage import dataset_of, local_disks, split_properties
-from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node
+from pvefleet.guests.replicas.coverage import dataset_of, local_disks, split_properties
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node
 from pvefleet.snapshots.saved_ram import can_save_ram
 
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|mp)[0-9]+|efidisk0|tpmstate0|rootfs")

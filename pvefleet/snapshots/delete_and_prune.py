@@ -7,9 +7,9 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from typing import ClassVar
 
-from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.report import GuestState
+from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, is_blocked, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -21,22 +21,23 @@ from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
-from pvefleet.facts.volumes import VOLUMES
-from pvefleet.facts.zfs import ZFS
-from pvefleet.facts.zfs_references import ZFS_REFERENCES
+from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES
 from pvefleet.findings.snapshots import DELETION_BLOCKERS_UNKNOWN, GUESTS_WITHOUT_DISKS, SNAPSHOTS_UNKNOWN
-from pvefleet.guests import guest_marks, lost_disks, snapshot_disks
-from pvefleet.guests.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.locks import unlock_command
-from pvefleet.guests.lost_disks import WithoutDisks
-from pvefleet.guests.replication_view import JobPlace
+from pvefleet.guests.locks.removal import unlock_command
+from pvefleet.guests.replicas import lost_disks, snapshot_disks
+from pvefleet.guests.replicas.lost_disks import WithoutDisks
+from pvefleet.guests.replicas.model import JobPlace
+from pvefleet.guests.replicas.snapshot_disks import jobs_of, jobs_to_run_first
 from pvefleet.guests.selection import SelectedGuests, select_guests
-from pvefleet.guests.snapshot_disks import jobs_of, jobs_to_run_first
+from pvefleet.guests.steps import guest_marks
+from pvefleet.guests.steps.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.replication import run_checks
 from pvefleet.replication.run import run_job_step
 from pvefleet.snapshots import clocks, delete_checks, references, snapshot_guests

@@ -24,9 +24,9 @@ from pvefleet.findings.snapshots import (
     VMS_PAUSE_DURING_DELETION,
 )
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.lost_disks import guests_without_disks
-from pvefleet.guests.replication_view import JobPlace
-from pvefleet.guests.snapshot_disks import (
+from pvefleet.guests.replicas.lost_disks import guests_without_disks
+from pvefleet.guests.replicas.model import JobPlace
+from pvefleet.guests.replicas.snapshot_disks import (
     cached_replication_view,
     datasets_without_snapshot,
     jobs_to_run_first,

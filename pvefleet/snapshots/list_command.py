@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.outside_hosts import without_outside_disks
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.volumes import VOLUMES
-from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
+from pvefleet.cluster.nodes.outside_hosts import without_outside_disks
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import read_for_selector
 from pvefleet.guests.selector import parse

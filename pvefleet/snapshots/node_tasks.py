@@ -9,9 +9,9 @@ import shlex
 from collections.abc import Sequence
 
 from pvefleet.engine.procedure import Command
-from pvefleet.facts.replication import LOGS
-from pvefleet.guests.guest_lanes import PROGRAMS, PlacedGuest
-from pvefleet.guests.locks import CONFIG_DIRECTORIES, UNLOCK_SCRIPT
+from pvefleet.facts.guests.replication import LOGS
+from pvefleet.guests.locks.removal import CONFIG_DIRECTORIES, UNLOCK_SCRIPT
+from pvefleet.guests.steps.guest_lanes import PROGRAMS, PlacedGuest
 from pvefleet.node_runtime.scripts import shell_script
 
 _PMXCFS_TIMEOUT = 600

@@ -11,15 +11,12 @@ from itertools import filterfalse
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
-from pvefleet.guests.lost_disks import guests_without_disks, lost_disk_findings
-from pvefleet.guests.replicas import latest_common_snapshot
-from pvefleet.guests.replication_coverage import dataset_of
-from pvefleet.guests.replication_view import ReplicationView
-from pvefleet.guests.selector import Selector
-from pvefleet.guests.snapshot_disks import (
+from pvefleet.guests.replicas.coverage import dataset_of
+from pvefleet.guests.replicas.lost_disks import guests_without_disks, lost_disk_findings
+from pvefleet.guests.replicas.model import ReplicationView
+from pvefleet.guests.replicas.snapshot_disks import (
     REPLICATION_PREFIX,
     RESERVED_NAMES,
     cached_replication_view,
@@ -27,6 +24,9 @@ from pvefleet.guests.snapshot_disks import (
     pools_by_node,
     zfs_datasets,
 )
+from pvefleet.guests.replicas.state import latest_common_snapshot
+from pvefleet.guests.selector import Selector
+from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import ram_state_volumes
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.external_tools import tool_of_snapshot, tools_of_snapshots

@@ -16,14 +16,14 @@ from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.zfs_references import ZFS_REFERENCES, Reference, ZfsReferences
+from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES, Reference, ZfsReferences
 from pvefleet.findings.snapshots import BOOKMARKS_BLOCK_ROLLBACK, REPLICA_SNAPSHOT_IN_USE, SNAPSHOT_IN_USE
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replication_coverage import REPLICABLE, dataset_of
-from pvefleet.guests.replication_jobs import effective_target
-from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
+from pvefleet.guests.replicas.coverage import REPLICABLE, dataset_of
+from pvefleet.guests.replicas.jobs import effective_target
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
+from pvefleet.guests.replicas.unreplicated import replicated_datasets
 from pvefleet.guests.storages import volumes_of
-from pvefleet.guests.unreplicated_data import replicated_datasets
 
 RollbackPoints = tuple[tuple[str, int], ...]
 """Each dataset of a rollback, with the transaction group of the snapshot that it is rolled back to."""

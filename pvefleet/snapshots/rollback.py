@@ -16,8 +16,8 @@ from typing import ClassVar
 from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster import detached_tasks as tasks
 from pvefleet.cluster.report import GuestState
+from pvefleet.cluster.runs import detached_tasks as tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import UsageError
@@ -29,15 +29,15 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import REFUSED, Command, Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.replication import REPLICATION as REPLICATION_SECTION
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION as REPLICATION_SECTION
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
-from pvefleet.facts.volumes import VOLUMES
-from pvefleet.facts.zfs import ZFS
-from pvefleet.facts.zfs_references import ZFS_REFERENCES
+from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES
 from pvefleet.findings.snapshots import (
     HA_RESOURCES_UNKNOWN,
     REPLICA_NOT_ROLLED_BACK,
@@ -49,22 +49,22 @@ from pvefleet.findings.snapshots import (
     ROLLBACK_WOULD_STOP_AND_FAIL,
     UNMANAGED_SNAPSHOTS_BLOCK,
 )
-from pvefleet.guests import guest_marks, guest_state
-from pvefleet.guests.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGuest
-from pvefleet.guests.guest_marks import TYPE_LABELS
-from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.locks import unlock_command
-from pvefleet.guests.other_site import require_not_held
-from pvefleet.guests.pending_imports import blocking_import_findings, with_import_gate
-from pvefleet.guests.selection import select_single_guest
-from pvefleet.guests.snapshot_disks import (
+from pvefleet.guests.locks.removal import unlock_command
+from pvefleet.guests.replicas.snapshot_disks import (
     REPLICATION_PREFIX,
     cached_replication_view,
     jobs_of,
     pools_by_node,
     zfs_datasets,
 )
+from pvefleet.guests.selection import select_single_guest
+from pvefleet.guests.steps import guest_marks, guest_state
+from pvefleet.guests.steps.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGuest
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.pending_imports import blocking_import_findings, with_import_gate
 from pvefleet.guests.storages import uses_volume_chain, volumes_of
 from pvefleet.ha import crm_commands, release_guests
 from pvefleet.ha.release_guests import ResourceInError

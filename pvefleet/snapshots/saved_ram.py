@@ -12,8 +12,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.snapshots import SAVED_RAM_BREAKS_REPLICATION
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import memory_mib
-from pvefleet.guests.replication_coverage import REPLICABLE, is_shared
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.coverage import REPLICABLE, is_shared
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.guests.storages import RamStates, storages_of
 
 _MIB = 2**20

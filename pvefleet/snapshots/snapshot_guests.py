@@ -21,9 +21,9 @@ from pvefleet.findings.snapshots import (
 )
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.lock_kinds import HIBERNATED, unlock_advice
+from pvefleet.guests.locks.kinds import HIBERNATED, unlock_advice
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
 from pvefleet.guests.selection import SelectedGuests
-from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
 from pvefleet.guests.storages import volumes_of
 from pvefleet.snapshots.listing import taken_at
 

@@ -13,11 +13,11 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replication_coverage import REPLICABLE
-from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node
+from pvefleet.guests.replicas.coverage import REPLICABLE
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node
 from pvefleet.guests.storages import volumes_of
 from pvefleet.snapshots.volume_orphans import storage_listings
 from pvefleet.snapshots.volume_snapshots import disk_name

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.volumes import StorageVolumes
-from pvefleet.guests.guest_lanes import PROGRAMS
+from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replication_coverage import is_shared
-from pvefleet.guests.snapshot_disks import RESERVED_NAMES, cached_replication_view
+from pvefleet.guests.replicas.coverage import is_shared
+from pvefleet.guests.replicas.snapshot_disks import RESERVED_NAMES, cached_replication_view
+from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import ram_state_volumes, uses_volume_chain, volumes_of
 from pvefleet.snapshots.report import Orphan, OrphanKind
 from pvefleet.snapshots.volume_snapshots import DiskSnapshot, disk_name, owner_of, ram_states, snapshots_by_disk

@@ -16,7 +16,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from pvefleet.facts.volumes import StorageVolumes
+from pvefleet.facts.storage.volumes import StorageVolumes
 
 _DISK = r"(?:vm|base|subvol|basevol)-[0-9]+-[^_/@]+"
 _FORMAT = re.compile(r"\.(?:raw|qcow2|vmdk|subvol)$")

@@ -7,20 +7,20 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from pvefleet.cluster.guest_identity import creation_time
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
 from pvefleet.core.objectives import GuestObjectives
-from pvefleet.facts.backup_jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
-from pvefleet.facts.backup_keys import BACKUP_KEYS
-from pvefleet.facts.backups import BACKUP_LIST
+from pvefleet.facts.backup.backups import BACKUP_LIST
+from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
+from pvefleet.facts.backup.keys import BACKUP_KEYS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.findings import backups as kinds
 from pvefleet.findings.backups import KEY_NOT_EXPORTED
 from pvefleet.findings.guests import SNAPSHOT_EXEMPTION_IGNORED, SNAPSHOTS_PILED_UP, TOO_MANY_SNAPSHOTS
-from pvefleet.guests.backups import BackupState, backup_times, failed_backups, job_coverage, oldest_listing_time
+from pvefleet.guests.backup.backups import BackupState, backup_times, failed_backups, job_coverage, oldest_listing_time
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.snapshots.listing import snapshot_origin
 from pvefleet.snapshots.report import SnapshotOrigin

@@ -8,7 +8,7 @@ from operator import attrgetter, itemgetter
 from pvefleet.certificates.checks import certificate_findings
 from pvefleet.cluster import ceph_faults, ceph_health
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.overload import adjust_for_overload
+from pvefleet.cluster.nodes.overload import adjust_for_overload
 from pvefleet.cluster.releases import release_findings
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
 from pvefleet.cluster.unread_sources import source_timeout_findings
@@ -18,17 +18,17 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.subject import normalize_subject
-from pvefleet.facts.ceph import CEPH
-from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.pve.certificates import CERTIFICATES
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE
 from pvefleet.findings.health import SERVICE_DOWN

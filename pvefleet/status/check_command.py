@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pvefleet.core.errors import ExitCode, InventoryError, PvefleetError, UsageError
-from pvefleet.facts.alerts import WAIVERS_FILE
+from pvefleet.facts.agent.alerts import WAIVERS_FILE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import expand_path

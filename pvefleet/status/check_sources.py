@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from pvefleet.cluster import ceph_faults
-from pvefleet.cluster.isolation import isolation_findings
 from pvefleet.cluster.membership import in_no_cluster, membership
-from pvefleet.cluster.node_health import unread_source_findings
-from pvefleet.cluster.overload import FROM_COROSYNC
-from pvefleet.cluster.quorum import corosync_findings
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.cluster.network.isolation import isolation_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.overload import FROM_COROSYNC
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
+from pvefleet.cluster.quorum.state import corosync_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_at, observations_in

@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from datetime import UTC
 
 from pvefleet.cluster.membership import Membership, in_no_cluster, membership, newest_corosync_conf, was_removed
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.database import Database, LastWrite
+from pvefleet.facts.database.contents import Database, LastWrite
 from pvefleet.findings.pmxcfs import ISOLATED_NODE_LOSES_CHANGES, ISOLATED_NODE_WOULD_OVERWRITE
 from pvefleet.replication.rows import format_timestamp
 

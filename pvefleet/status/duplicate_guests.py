@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import RunningTasks, running_tasks

@@ -8,17 +8,17 @@ from dataclasses import replace
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.host_health.hung_mounts import has_blocked_storage, needs_storage_query
 from pvefleet.diagnosis.host_health.services import is_status_daemon_running
+from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.room import STORAGE_STATES
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.room import STORAGE_STATES
+from pvefleet.facts.pve.silent_tasks import SILENT_TASKS
 from pvefleet.facts.section import Section
-from pvefleet.facts.silent_tasks import SILENT_TASKS
-from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.lost_disks import may_have_lost_disks
-from pvefleet.guests.pending_imports import endangered_guest_findings
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.lost_disks import may_have_lost_disks
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.steps.pending_imports import endangered_guest_findings
 from pvefleet.status.duplicate_guests import duplicate_findings, suspected_duplicates
 from pvefleet.status.other_sites import linked_sites, other_site_findings, standby_findings
 from pvefleet.status.report import StatusReport

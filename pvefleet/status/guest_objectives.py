@@ -10,9 +10,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind, PlaceholderValue
+from pvefleet.guests.backup.restore_tests import is_test_guest
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.listing import selector_scope
-from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selector import Lookup, SelectorError, TermKind, parse
 
 IsWaived = Callable[[str, int], bool]

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests import LocalGuests
+from pvefleet.facts.guests.listing import LocalGuests
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.status.report import GuestRow
 

@@ -6,19 +6,19 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import fields
 from ipaddress import ip_address
 
-from pvefleet.cluster import node_health
-from pvefleet.cluster.authkeys import authkey_findings
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.links import count_link_flaps
 from pvefleet.cluster.membership import Membership, in_no_cluster
-from pvefleet.cluster.node_health import invalid_conf_files
-from pvefleet.cluster.ssh_trust import host_key_findings
+from pvefleet.cluster.network.links import count_link_flaps
+from pvefleet.cluster.nodes import health as node_health
+from pvefleet.cluster.nodes.health import invalid_conf_files
+from pvefleet.cluster.nodes.ssh_trust import host_key_findings
+from pvefleet.cluster.quorum.authkeys import authkey_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.corosync.change_checks import corosync_versions
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.health import HealthFacts
+from pvefleet.facts.host.health import HealthFacts
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.health import (
     COROSYNC_VERSIONS_DIFFER,

@@ -15,20 +15,20 @@ from pvefleet.diagnosis.host_health.san_paths import path_findings
 from pvefleet.diagnosis.host_health.stalled_tasks import stalled_task_findings
 from pvefleet.diagnosis.host_health.thin_pools import thin_pool_findings
 from pvefleet.diagnosis.host_health.zfs_pools import pool_error_findings
-from pvefleet.facts.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES
-from pvefleet.facts.disks import DISKS
-from pvefleet.facts.firewall import FIREWALL
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.kernel_log import KERNEL_LOG
-from pvefleet.facts.mounts import MOUNTS
-from pvefleet.facts.network import NETWORK
-from pvefleet.facts.pressure import PRESSURE
-from pvefleet.facts.raid_arrays import RAID_ARRAYS
-from pvefleet.facts.room import ROOM
-from pvefleet.facts.silent_tasks import SILENT_TASKS
-from pvefleet.facts.usage import ROOT_DISK
-from pvefleet.facts.zfs_pools import POOL_ERRORS, POOL_STATES
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.firewall import FIREWALL
+from pvefleet.facts.host.kernel_log import KERNEL_LOG
+from pvefleet.facts.host.network import NETWORK
+from pvefleet.facts.host.pressure import PRESSURE
+from pvefleet.facts.host.usage import ROOT_DISK
+from pvefleet.facts.pve.silent_tasks import SILENT_TASKS
+from pvefleet.facts.storage.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES
+from pvefleet.facts.storage.disks import DISKS
+from pvefleet.facts.storage.mounts import MOUNTS
+from pvefleet.facts.storage.raid_arrays import RAID_ARRAYS
+from pvefleet.facts.storage.zfs_pools import POOL_ERRORS, POOL_STATES
 from pvefleet.status.health_check import HealthCheck
 
 NETWORK_CHECKS = (

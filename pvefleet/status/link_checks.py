@@ -10,14 +10,14 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.addresses import find_own_address, parse_address
 from pvefleet.cluster.membership import Membership
+from pvefleet.cluster.network.addresses import find_own_address, parse_address
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.architecture import NO_DEDICATED_COROSYNC_NETWORK, SINGLE_LINK
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.replication_coverage import split_properties
+from pvefleet.guests.replicas.coverage import split_properties
 
 
 def with_link_interfaces(facts: ClusterFacts, members: Membership, findings: Sequence[Finding]) -> Iterator[Finding]:

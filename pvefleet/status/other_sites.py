@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from pvefleet.cluster.unreachable_nodes import has_answered_login, is_unpinned
+from pvefleet.cluster.nodes.unreachable import has_answered_login, is_unpinned
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -17,11 +17,11 @@ from pvefleet.findings.standby import (
     SITE_NOT_CHECKED,
     STANDBY_CAN_TAKE_OVER,
 )
-from pvefleet.guests import other_site
-from pvefleet.guests.gates import format_vmids
-from pvefleet.guests.hold_findings import held_guests
+from pvefleet.guests.backup import other_site
+from pvefleet.guests.backup.hold_findings import held_guests
+from pvefleet.guests.backup.other_site import SiteGuest, SiteGuests, SiteLink
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.other_site import SiteGuest, SiteGuests, SiteLink
+from pvefleet.guests.steps.gates import format_vmids
 
 _MESSAGES = {
     GUESTS_RUN_AT_NO_SITE: "held here, and not known to run on {site}: {guests}",

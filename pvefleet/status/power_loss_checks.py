@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
-from pvefleet.facts.boot_records import TASKS_AFTER_RECENT_BOOT
+from pvefleet.facts.agent.boot_records import TASKS_AFTER_RECENT_BOOT
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.node import RESTARTED_WITHOUT_SHUTDOWN
 from pvefleet.status.health_check import HealthCheck

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.node_standing import Standing
+from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.cluster.report import ClusterReport, GuestState, LinkAddress, LinkRow, QdeviceRow, QuorumRow
 from pvefleet.ha.report import HaSummary
 from pvefleet.replication.report import ReplicationSummary

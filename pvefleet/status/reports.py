@@ -8,19 +8,19 @@ from dataclasses import replace
 
 from pvefleet.cluster.black_box import agent_findings, last_seen_findings
 from pvefleet.cluster.cluster_findings import cluster_findings
-from pvefleet.cluster.config_consistency import agreed_config_version, running_config_version
-from pvefleet.cluster.isolation import isolated_observers
-from pvefleet.cluster.last_shutdown import pending_start_findings, with_start_as_fix
-from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import Membership, Peer, in_no_cluster, membership
-from pvefleet.cluster.next_boot import kernel_findings
-from pvefleet.cluster.node_health import unread_source_findings
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.overload import is_unread_due_to_load
-from pvefleet.cluster.qdevice import qdevice_row
-from pvefleet.cluster.quorum import is_quorum_tool_slow, quorum_row
+from pvefleet.cluster.network.isolation import isolated_observers
+from pvefleet.cluster.network.links import link_rows
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.next_boot import kernel_findings
+from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.nodes.overload import is_unread_due_to_load
+from pvefleet.cluster.quorum.config_consistency import agreed_config_version, running_config_version
+from pvefleet.cluster.quorum.qdevice import qdevice_row
+from pvefleet.cluster.quorum.state import is_quorum_tool_slow, quorum_row
 from pvefleet.cluster.report import GuestState, LinkAddress
 from pvefleet.cluster.report_fields import common_fields
+from pvefleet.cluster.runs.last_shutdown import pending_start_findings, with_start_as_fix
 from pvefleet.core.finding import Finding
 from pvefleet.diagnosis.host_health.disk_space import disk_space_findings, storage_usage
 from pvefleet.diagnosis.host_health.hung_mounts import (
@@ -34,10 +34,10 @@ from pvefleet.diagnosis.host_health.stalled_tasks import stalled_task_findings
 from pvefleet.diagnosis.host_health.thin_pools import thin_pool_findings, with_thin_pool_as_cause
 from pvefleet.diagnosis.host_health.zfs_pools import pool_state_findings
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.room import STORAGE_STATES
+from pvefleet.facts.host.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.room import STORAGE_STATES
-from pvefleet.facts.silent_tasks import SILENT_TASKS
-from pvefleet.facts.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
+from pvefleet.facts.pve.silent_tasks import SILENT_TASKS
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.guests import IMPORT_PENDING, ONBOOT_START_FAILED, SNAPSHOT_INCOMPLETE, STALE_GUEST_LOCK
 from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_IN_PROGRESS, IN_MAINTENANCE, WATCHDOG_WITHOUT_QUORUM
@@ -45,11 +45,11 @@ from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE, EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.replication import JOB_DISABLED, ONLY_REPLICAS_REMAIN
 from pvefleet.findings.runs import RUN_UNFINISHED
-from pvefleet.guests.hold_findings import held_guest_findings
-from pvefleet.guests.pending_imports import endangered_guest_findings
+from pvefleet.guests.backup.hold_findings import held_guest_findings
+from pvefleet.guests.backup.restore_tests import leftover_test_findings
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.guests.real_state_findings import missed_onboot_findings, real_state_findings, stopped_ha_guest_findings
-from pvefleet.guests.restore_tests import leftover_test_findings
+from pvefleet.guests.steps.pending_imports import endangered_guest_findings
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.replication.status import replication_findings, replication_summary
 from pvefleet.status.guest_rows import guest_rows

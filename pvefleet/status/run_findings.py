@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from pvefleet.cluster.fired_timers import closing_fix, describe_fired_timers
+from pvefleet.cluster.runs.fired_timers import closing_fix, describe_fired_timers
 from pvefleet.core.finding import Finding
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.held_run import HeldRun
+from pvefleet.facts.runs.held_run import HeldRun
 from pvefleet.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED, STALE_LEASE
 
 _STOPPED = {"stopped": "stopped midway", "stuck": "failed midway", "paused": "is paused"}

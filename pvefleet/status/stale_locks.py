@@ -11,16 +11,16 @@ from dataclasses import replace
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
+from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests import GUESTS, LockedGuest
-from pvefleet.facts.machine_states import MACHINE_STATES
-from pvefleet.facts.restore_tests import ACTIVE_RESTORE_TEST
+from pvefleet.facts.guests.listing import GUESTS, LockedGuest
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.guests.inventory import CLONE_LOCKS, Guest, RunningTasks, running_tasks
-from pvefleet.guests.lock_findings import lock_findings
-from pvefleet.guests.lock_kinds import HIBERNATED
+from pvefleet.guests.locks.findings import lock_findings
+from pvefleet.guests.locks.kinds import HIBERNATED
 from pvefleet.guests.real_state_findings import ha_resources
 
 Lock = tuple[int, str | None, int | None]

@@ -13,7 +13,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 from rich.status import Status
 from rich.text import Text
 
-from pvefleet.cluster.run import RunEvent
+from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.core.formatting import duration, span
 from pvefleet.views.console import console as console_on
 from pvefleet.views.console import print_labeled

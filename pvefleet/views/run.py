@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.package_report import NodePackages
-from pvefleet.cluster.run import (
+from pvefleet.cluster.runs.list_report import RunListReport, RunRow
+from pvefleet.cluster.runs.package_report import NodePackages
+from pvefleet.cluster.runs.report import (
     CLOSED,
     PASSED,
     GuestMove,
@@ -22,7 +23,6 @@ from pvefleet.cluster.run import (
     ShownRun,
     TakenRisk,
 )
-from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.core.advice import run_next
 from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import count, duration, in_parentheses, listed, span

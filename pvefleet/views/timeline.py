@@ -7,8 +7,8 @@ from itertools import zip_longest
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.run import RunState
-from pvefleet.cluster.timeline import QuorumPeriod, Span, TimelineReport
+from pvefleet.cluster.runs.report import RunState
+from pvefleet.cluster.runs.timeline import QuorumPeriod, Span, TimelineReport
 from pvefleet.core.advice import fix_parts, remark
 from pvefleet.core.formatting import count, duration, in_parentheses
 from pvefleet.views.console import print_labeled

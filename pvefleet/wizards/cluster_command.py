@@ -10,7 +10,7 @@ from pvefleet.app.change import ChangeOptions, ProcedureWithFacts, run_change
 from pvefleet.app.consent import parse_accepts
 from pvefleet.app.polling import query_qnetd
 from pvefleet.cluster.report_fields import sort_by_severity
-from pvefleet.cluster.run import PlanReport, RunReport
+from pvefleet.cluster.runs.report import PlanReport, RunReport
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine.acceptance import Accept
 from pvefleet.fleet.fleet import Fleet

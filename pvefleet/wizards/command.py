@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.registry import view_of
-from pvefleet.cluster.run import PlanReport, RunReport
+from pvefleet.cluster.runs.report import PlanReport, RunReport
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.hosts_errors import explain_schema_error

@@ -22,8 +22,8 @@ from pvefleet.findings.ha import (
     RULE_WOULD_CONFLICT,
 )
 from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
-from pvefleet.guests.replication_coverage import coverage_findings
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.coverage import coverage_findings
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.forecast import OutcomeKind

@@ -6,11 +6,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.fit import Doubt
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.node_fit import needs_of
-from pvefleet.guests.replication_jobs import effective_target
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.placement.fit import Doubt
+from pvefleet.guests.placement.node_fit import needs_of
+from pvefleet.guests.replicas.jobs import effective_target
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.ha import rules_command
 from pvefleet.ha.node_selection import placement_constraints
 from pvefleet.ha.resource_steps import DISABLED, IGNORED

@@ -9,7 +9,7 @@ from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.inventory import Guest
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.rule_settings import RuleSettings, with_group, with_rules

@@ -13,7 +13,7 @@ from unittest.mock import patch
 import pytest
 
 from fabfile import ns
-from pvefleet.cluster.advice_cautions import BRING_A_NODE_BACK
+from pvefleet.cluster.advice.cautions import BRING_A_NODE_BACK
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.finding import Finding
 from pvefleet.findings.catalogue import CATALOGUE

@@ -15,7 +15,7 @@ import pytest
 from pvefleet.agent import black_box_on_node
 from pvefleet.agent.black_box_on_node import MAX_BYTES, keep
 from pvefleet.agent.installation import IF_DUE, PROGRAM
-from pvefleet.facts.black_box import FOLDER
+from pvefleet.facts.agent.black_box import FOLDER
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 

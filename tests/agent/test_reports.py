@@ -14,7 +14,7 @@ import pytest
 from fabfile import ns
 from pvefleet.agent import black_box_content
 from pvefleet.core.release import VERSION
-from pvefleet.facts.black_box import LastSeen
+from pvefleet.facts.agent.black_box import LastSeen
 from pvefleet.guests.list_command import list_guests
 from pvefleet.replication.report_command import replication_status
 from pvefleet.status.command import cluster_status

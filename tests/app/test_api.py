@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet import api
 from pvefleet.app import library
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.status.report import StatusReport
 from tests.support.in_memory.process import StageNode
 from tests.support.in_memory.stage import Stage

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change
-from pvefleet.cluster.run import PlanReport
+from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.expected_votes.procedure import RestoreExpectedVotes
 from pvefleet.corosync.restart_corosync import RestartCorosync

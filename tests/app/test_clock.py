@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.fleet.environment import Environment
 from tests.support.in_memory.call import Call

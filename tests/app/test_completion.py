@@ -21,8 +21,8 @@ from pvefleet.app.completion import completions
 from pvefleet.app.context import FleetContext
 from pvefleet.app.name_cache import KnownNames, cache_report_names, load_known_names
 from pvefleet.app.ssh_program import SshProgram
-from pvefleet.cluster.run import RunState
-from pvefleet.cluster.run_list import RunListReport, RunRow
+from pvefleet.cluster.runs.list_report import RunListReport, RunRow
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.fleet.environment import Environment
 from tests.support.in_memory.stage import Stage
 from tests.support.package import ROOT

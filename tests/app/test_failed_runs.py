@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.app.runs import clean_run, resume_run, undo_run
-from pvefleet.cluster.run import RunNoteReport, RunReport, RunState
+from pvefleet.cluster.runs.report import RunNoteReport, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.engine.procedure import Confirmation
 from pvefleet.fleet.fleet import Fleet

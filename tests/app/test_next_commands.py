@@ -14,7 +14,7 @@ from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.next_commands import typed_command, with_typed_options
 from pvefleet.app.runs import resume_run
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.findings.failover import DATA_LOSS_EXCEEDS_RPO

@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.unattended_change import change_unattended
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 from pvefleet.core.errors import ExitCode
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage

@@ -16,7 +16,7 @@ from pvefleet.app.context import FleetContext
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.task import run_and_print
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts import recording
+from pvefleet.facts.replay import recording
 from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import current_environment
 from pvefleet.views.output import Output

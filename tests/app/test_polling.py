@@ -14,7 +14,7 @@ from pvefleet.app import polling
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.failover_stage import make_proof

@@ -13,7 +13,7 @@ import pytest
 from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.app.on_node import single_node_fleet
 from pvefleet.app.runs import list_runs, resume_run
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import NodeError, Refused, UnreachableReason
 from pvefleet.core.evidence import WORKSTATION, OperatorStatement, ProbeResult, ProbeSign, Proof
 from pvefleet.core.evidence_level import Level
@@ -23,8 +23,8 @@ from pvefleet.engine import planning, runs
 from pvefleet.evidence.build_evidence import build_evidence, probe_targets
 from pvefleet.evidence.checks import evaluate_evidence
 from pvefleet.evidence.probe_types import Observations, ProbeRound
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.snapshots.command import create, delete
 from pvefleet.snapshots.create import CreateSnapshots

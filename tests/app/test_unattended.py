@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.change import report_once
-from pvefleet.cluster.run import PlanReport
+from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.findings.catalogue import kind_by_code
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts import recording
+from pvefleet.facts.replay import recording
 from pvefleet.facts.section import all_sections
 from tests.support.in_memory.world import make_storage_world
 
@@ -133,7 +133,7 @@ _FOLLOWING = """
 import sys, time
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.watch_and_follow import stream_reports
-from pvefleet.cluster.run import RunNoteReport
+from pvefleet.cluster.runs.report import RunNoteReport
 from pvefleet.fleet.environment import current_environment
 from pvefleet.views.output import Output
 from pvefleet.views.pipes import quiet_on_a_closed_pipe

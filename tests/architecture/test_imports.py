@@ -405,7 +405,7 @@ def test_the_fabfile_package_may_import_its_own_task_modules() -> None:
     ],
 )
 def test_the_purity_check_reports_a_line_that_does_io(source: str) -> None:
-    assert len(purity_faults(source, "pvefleet.cluster.quorum")) == 1
+    assert len(purity_faults(source, "pvefleet.cluster.quorum.state")) == 1
 
 
 def test_the_purity_check_accepts_arithmetic_on_given_times() -> None:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from lab.scenes import shell
 from pvefleet.engine.tasks_on_node import RUNNING
-from pvefleet.facts.detached import FOLDER
+from pvefleet.facts.runs.detached import FOLDER
 from tests.campaign.cluster import Cluster, log
 from tests.campaign.history import SNAPSHOT, Guest, ManualAction
 from tests.campaign.ledger import Record

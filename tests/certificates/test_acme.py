@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from pvefleet.certificates.acme import AddAcmePlugin, OrderCertificate, RegisterAcmeAccount
-from pvefleet.cluster.run import PlanReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import encode
-from pvefleet.facts.acme import PRODUCTION, STAGING
+from pvefleet.facts.pve.acme import PRODUCTION, STAGING
 from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CUSTOM_CERTIFICATE, openssl_output
 from tests.support.in_memory.world import World

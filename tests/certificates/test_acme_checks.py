@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pvefleet.certificates.acme_checks import acme_report
-from pvefleet.facts.acme import ACME, STAGING
-from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts.pve.acme import ACME, STAGING
+from pvefleet.facts.pve.certificates import CERTIFICATES
 from tests.support.in_memory.world import World
 
 

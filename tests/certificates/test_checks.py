@@ -7,7 +7,7 @@ import io
 from pvefleet.certificates.checks import certificates_report
 from pvefleet.certificates.report import CertificatesReport
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts.pve.certificates import CERTIFICATES
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.in_memory.world import World
 from tests.support.report_output import present

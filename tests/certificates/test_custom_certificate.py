@@ -14,7 +14,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from pvefleet.certificates.custom_certificate import DeleteCertificate, SetCertificate
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.run_context import RunContext
 from tests.support.certificate_stage import make_certificate_stage

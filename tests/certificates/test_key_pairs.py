@@ -13,8 +13,8 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning, runs
-from pvefleet.facts import key_pairs
-from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts.pve import key_pairs
+from pvefleet.facts.pve.certificates import CERTIFICATES
 from pvefleet.status.check import check_report
 from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output

@@ -9,8 +9,8 @@ import pytest
 from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.certificates.acme import AddAcmePlugin, RegisterAcmeAccount
 from pvefleet.certificates.renew_certificates import RenewCertificates
-from pvefleet.cluster.run import PlanReport
-from pvefleet.facts.acme import STAGING
+from pvefleet.cluster.runs.report import PlanReport
+from pvefleet.facts.pve.acme import STAGING
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
 

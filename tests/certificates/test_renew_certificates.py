@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.certificates.renew_certificates import RenewCertificates
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
 from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output

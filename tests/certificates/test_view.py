@@ -7,7 +7,7 @@ import io
 import pytest
 
 from pvefleet.certificates.checks import certificates_report
-from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts.pve.certificates import CERTIFICATES
 from tests.support.certificates import CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.in_memory.world import World
 from tests.support.report_output import present

@@ -10,7 +10,7 @@ from pvefleet.cluster import ceph_health
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import Accept
-from pvefleet.facts.ceph import CEPH
+from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.status.check import check_report

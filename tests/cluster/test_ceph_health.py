@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from pvefleet.cluster import ceph_health
-from pvefleet.facts.ceph import CEPH, CEPH_STOP
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP
 from tests.support.ceph_model import Ceph
 from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.in_memory.world import World

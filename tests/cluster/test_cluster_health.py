@@ -8,8 +8,8 @@ import pytest
 
 from pvefleet.cluster import cluster_health
 from pvefleet.facts.base import BASE
-from pvefleet.facts.corosync import COROSYNC_START
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import COROSYNC_START
 from tests.support.in_memory.state.ha import HaState
 from tests.support.in_memory.world import World
 

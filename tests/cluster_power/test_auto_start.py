@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.cluster_power import auto_start_command, cluster_command, shutdown_marker
 from pvefleet.cluster_power.emergency import record
 from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
@@ -19,8 +19,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import FORMAT, Entry, Header, run_state
-from pvefleet.facts.black_box import LastGuest, LastSeen
-from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS
+from pvefleet.facts.agent.black_box import LastGuest, LastSeen
+from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.status.reports import status_report

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.engine import runs
 from pvefleet.ha.disarm import ArmHa

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.maintenance import node_outage

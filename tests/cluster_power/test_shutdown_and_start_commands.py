@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.cluster_power import cluster_command
 from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.core.errors import Refused, UsageError

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept

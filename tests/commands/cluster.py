@@ -13,7 +13,7 @@ from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink
-from pvefleet.facts.acme import STAGING
+from pvefleet.facts.pve.acme import STAGING
 from pvefleet.membership.create import CreateCluster
 from pvefleet.membership.join import JoinCluster
 from pvefleet.membership.preflight_records import Candidate

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.guests.replicas.jobs import JobSettings
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.advice import (
     fix_text,
     hint_steps,

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from parsers import corosync_conf
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.corosync.change_links import AddLink
 from pvefleet.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.engine import planning, runs

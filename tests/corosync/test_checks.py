@@ -10,8 +10,8 @@ import pytest
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.corosync.checks import corosync_report
 from pvefleet.corosync.report import CorosyncReport, Origin, Reload, Waits
-from pvefleet.facts.corosync import SETTINGS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import SETTINGS
 from tests.support.corosync_texts import cmap_text, conf_text
 from tests.support.in_memory.world import World, make_corosync_world
 

@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 
 from parsers import corosync_conf
-from pvefleet.cluster.run import RunState, ShownRun
+from pvefleet.cluster.runs.report import RunState, ShownRun
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.conf_edit import with_version
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
-from pvefleet.facts import fallback
+from pvefleet.facts.quorum import fallback
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage

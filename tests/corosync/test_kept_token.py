@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
-from pvefleet.cluster.timers import configured_timers
+from pvefleet.cluster.quorum.timers import configured_timers
 from pvefleet.corosync.link_edit import add_link, change_link, remove_link, token_findings
 from tests.support.corosync_texts import conf_text
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
-from pvefleet.cluster.totem import ConfEdit
+from pvefleet.cluster.quorum.totem import ConfEdit
 from pvefleet.corosync.conf_edit import build_edit, edit_findings, next_version, reparse, rollback_text, with_version
 from pvefleet.corosync.link_edit import add_link, change_link, link_addresses, link_numbers, remove_link
 from tests.support.conf_comments import comments

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.corosync.set_totem import SetTotem
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.stage import Stage

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.corosync.refresh_node import RefreshNode, RefreshPremise
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane

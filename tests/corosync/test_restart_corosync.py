@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import Refused, Superseded, UsageError
 from pvefleet.corosync.restart_corosync import RestartCorosync, RestartPremise
 from pvefleet.engine import journal_copies, lease, planning, runs

@@ -13,14 +13,14 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.cluster.timers import are_link_timers_current
+from pvefleet.cluster.quorum.timers import are_link_timers_current
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.write_conf import ConfChangePremise
 from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
-from pvefleet.facts import fallback
+from pvefleet.facts.quorum import fallback
 from tests.support import interrupted_runs, kill_sweep
 from tests.support.conf_stage import make_conf_stage
 from tests.support.gates import check_name

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import journal_copies, runs
 from tests.support import kill_sweep

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from parsers import corosync_conf
-from pvefleet.cluster.totem import Applies
+from pvefleet.cluster.quorum.totem import Applies
 from pvefleet.core.errors import UsageError
 from pvefleet.corosync.change_checks import needs_second_reload
 from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS, UNSUPPORTED_KEYS, TotemKey, parse_settings

@@ -10,8 +10,8 @@ import jsonschema
 import pytest
 
 from pvefleet.corosync.checks import corosync_report
-from pvefleet.facts.corosync import SETTINGS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import SETTINGS
 from tests.support.corosync_texts import conf_text
 from tests.support.in_memory.world import World, make_corosync_world
 from tests.support.report_output import lines_that_must_fit, present, without_next_line

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pvefleet.cluster.totem import Applies
+from pvefleet.cluster.quorum.totem import Applies
 from pvefleet.corosync.report import Waits
 from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
 

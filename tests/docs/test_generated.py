@@ -16,7 +16,7 @@ import pytest
 from pvefleet.access.shell.report import ExecReport
 from pvefleet.app.help.emergency_and_explain import EmergencyReport
 from pvefleet.app.registry import VIEWS
-from pvefleet.cluster.run import PlanReport, RunNoteReport, RunState, ShownRun
+from pvefleet.cluster.runs.report import PlanReport, RunNoteReport, RunState, ShownRun
 from pvefleet.core.errors import ExitCode
 from pvefleet.diagnosis.logs.report import LogsReport
 from pvefleet.findings.catalogue import CATALOGUE

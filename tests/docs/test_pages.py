@@ -24,7 +24,7 @@ from pvefleet.app.ssh_program import SshProgram
 from pvefleet.core import advice
 from pvefleet.engine.procedure import Procedure, Step, Traits
 from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from tests.support.outcomes import advice_after_success
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.registry import procedure_class
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import NotNow, Refused
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterMatch
 from pvefleet.corosync.restart_corosync import RestartCorosync

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import backups as before_runs

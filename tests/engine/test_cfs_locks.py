@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
 from pvefleet.ha.manage_resources import RemoveGuests, SetGuests

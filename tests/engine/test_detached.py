@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.detached_tasks import is_not_running, not_failed
+from pvefleet.cluster.runs.detached_tasks import is_not_running, not_failed
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command
-from pvefleet.facts import detached as facts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import FOLDER, TASKS, DetachedTask
+from pvefleet.facts.runs import detached as facts
+from pvefleet.facts.runs.detached import FOLDER, TASKS, DetachedTask
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.in_memory.world import World
 

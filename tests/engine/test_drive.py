@@ -23,9 +23,9 @@ from pvefleet.engine.state_machine import (
     drive_lane,
 )
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from tests.support.in_memory.world import World
 
 FACTS = ClusterFacts("lab", "2026-11-21T03:21:04Z", ())

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import PASSED, RunState
+from pvefleet.cluster.runs.report import PASSED, RunState
 from pvefleet.engine import runs
 from tests.gates.capture import RUN
 from tests.gates.scenarios import SCENARIOS

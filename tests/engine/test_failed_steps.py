@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import CLOSED, PASSED, RunReport, RunState
+from pvefleet.cluster.runs.report import CLOSED, PASSED, RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.journal import last_epoch
 from pvefleet.engine.run_context import RunContext

@@ -28,7 +28,7 @@ from pvefleet.engine.guard import (
     split_step_output,
 )
 from pvefleet.engine.procedure import REFUSED, Command, Queued
-from pvefleet.facts.fingerprint import CA_CERTIFICATE
+from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 
 pytestmark = pytest.mark.clocked
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.corosync.set_totem import SetTotem

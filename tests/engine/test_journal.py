@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.run import RunState, TakenRisk
+from pvefleet.cluster.runs.report import RunState, TakenRisk
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine.codec import BadJournal
 from pvefleet.engine.journal import (

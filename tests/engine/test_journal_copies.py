@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine import journal_copies
 from pvefleet.engine.guard import MAX_KEPT_RUNS

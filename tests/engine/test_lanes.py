@@ -11,7 +11,7 @@ from typing import ClassVar
 
 import pytest
 
-from pvefleet.cluster.run import RunEvent, RunReport, RunState
+from pvefleet.cluster.runs.report import RunEvent, RunReport, RunState
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.core.finding import Finding

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.step_execution import superseded_error

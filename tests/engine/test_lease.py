@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import NotNow
 from pvefleet.engine import lease
 from pvefleet.engine.journal import Entry

@@ -9,7 +9,7 @@ from typing import ClassVar
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
 from pvefleet.core.advice import remark, suggest
 from pvefleet.core.errors import ExitCode, LocalFailure

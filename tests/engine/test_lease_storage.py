@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change
-from pvefleet.cluster.run import RunNoteReport, RunState
+from pvefleet.cluster.runs.report import RunNoteReport, RunState
 from pvefleet.core.errors import NodeUnfit, Refused
 from pvefleet.engine import journal_copies, lease, planning, runs
 from pvefleet.engine.lease import Lease, LeaseHeld
-from pvefleet.facts.run_storage import RUN_STORAGE, RunStorage
+from pvefleet.facts.runs.storage import RUN_STORAGE, RunStorage
 from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY

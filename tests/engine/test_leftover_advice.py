@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import ExitCode
 from tests.gates.scenarios import SCENARIOS
 from tests.support.failed_runs import FailedRun, find_leftover

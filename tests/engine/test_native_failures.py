@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.engine import runs
 from tests.gates import scenarios

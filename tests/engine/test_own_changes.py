@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import runs
 from pvefleet.engine.journal import read_entries, read_header
 from pvefleet.engine.review import reads_for, review_run

@@ -6,9 +6,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from pvefleet.engine.poller import MAX_CACHE_AGE, Poller
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.detached import TASKS
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from fabfile import ns
-from pvefleet.cluster.run import RunNoteReport, RunReport, RunState
+from pvefleet.cluster.runs.report import RunNoteReport, RunReport, RunState
 from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown, plan_emergency
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import journal_copies, planning, runs

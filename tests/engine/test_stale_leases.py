@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Refused
 from pvefleet.engine import journal_copies, lease
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header

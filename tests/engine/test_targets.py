@@ -12,7 +12,7 @@ from pvefleet.cluster.guest_identity import identity_of, is_same_guest
 from pvefleet.engine.object_states import observe_objects, targets_of
 from pvefleet.engine.procedure import Step
 from pvefleet.engine.targets import Access, Target
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from tests.gates.capture import check_name
 from tests.gates.scenarios import SCENARIOS
 from tests.support.in_memory.world import World

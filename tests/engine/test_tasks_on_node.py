@@ -16,8 +16,8 @@ from pvefleet.engine import queued_tasks, tasks_on_node
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.guard import BASE, split_step_output
 from pvefleet.engine.procedure import REFUSED, Command, Queued
-from pvefleet.facts import detached as facts
-from pvefleet.facts.detached import FOLDER, DetachedTask
+from pvefleet.facts.runs import detached as facts
+from pvefleet.facts.runs.detached import FOLDER, DetachedTask
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.waiting import wait_until
 

@@ -10,9 +10,9 @@ import pytest
 from pvefleet.engine import guard
 from pvefleet.engine.guard import GuardStatus, StepCommands
 from pvefleet.engine.procedure import Command
-from pvefleet.facts.held_run import SOURCES as HELD_RUN
-from pvefleet.facts.held_run import VOID_LEASE
-from pvefleet.facts.run_storage import RUN_STORAGE
+from pvefleet.facts.runs.held_run import SOURCES as HELD_RUN
+from pvefleet.facts.runs.held_run import VOID_LEASE
+from pvefleet.facts.runs.storage import RUN_STORAGE
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 SET_UP = """\

@@ -16,9 +16,9 @@ from pvefleet.evidence.build_evidence import build_evidence, probe_targets
 from pvefleet.evidence.checks import evaluate_evidence, signs_of_life
 from pvefleet.evidence.probe_types import Observations, ProbeRound, Suspect
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE, Formation
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.memberships import EVIDENCE, Formation
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World

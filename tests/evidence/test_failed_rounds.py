@@ -14,8 +14,8 @@ from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.node import CommandResult
 from pvefleet.evidence import liveness_monitor
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.membership.removal import are_down_or_unconfigured
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage

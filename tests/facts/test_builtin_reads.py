@@ -8,8 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts import corosync, ha, machine, pmxcfs
-from pvefleet.facts.pmxcfs import Pmxcfs
+from pvefleet.facts.host import machine
+from pvefleet.facts.pve import ha, pmxcfs
+from pvefleet.facts.pve.pmxcfs import Pmxcfs
+from pvefleet.facts.quorum import corosync
 from pvefleet.facts.sources import Answer, Answers, Source
 from tests.support.local_sources import run_sources
 from tests.support.waiting import HANG_TIMEOUT_SECONDS

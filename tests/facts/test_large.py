@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts import recording
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.replay import recording
 from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from pvefleet.facts import ha, held_run
+from pvefleet.facts.pve import ha
+from pvefleet.facts.runs import held_run
 from pvefleet.facts.sources import Source
 from tests.support.local_sources import run_sources
 from tests.support.waiting import HANG_TIMEOUT_SECONDS

@@ -9,10 +9,10 @@ import pytest
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.cluster_facts import NodeFacts
-from pvefleet.facts.corosync import SETTINGS, SETTINGS_SOURCES
-from pvefleet.facts.ha import HA
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import SETTINGS, SETTINGS_SOURCES
 from pvefleet.facts.section import ParsedSection, SectionNotRequested, all_sections
 from pvefleet.facts.sources import Source
 from tests.support.in_memory.world import make_storage_world

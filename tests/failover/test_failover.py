@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.acceptance import Accept

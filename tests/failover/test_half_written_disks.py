@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from tests.support.failover_stage import stage_with_dead_node
 from tests.support.failover_world import make_failover_world
 from tests.support.in_memory.stage import Stage

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Superseded
 from pvefleet.core.node import CommandResult
 from pvefleet.engine import journal_copies, runs

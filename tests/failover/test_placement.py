@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pvefleet.evidence.last_write import LastWriteBounds
-from pvefleet.facts.room import HostResources
-from pvefleet.facts.zfs import Dataset, VolumeSnapshot
+from pvefleet.facts.guests.room import HostResources
+from pvefleet.facts.storage.zfs import Dataset, VolumeSnapshot
 from pvefleet.failover.decision import Decision, Relocated
 from pvefleet.failover.placement import PlacementTerms, place_guests
 from pvefleet.findings.failover import (
@@ -20,9 +20,9 @@ from pvefleet.findings.failover import (
     REPLICA_DATED_AFTER_FAILURE,
 )
 from pvefleet.guests.needs import LocalDisk, Needs
+from pvefleet.guests.placement.target_node import TargetNode
+from pvefleet.guests.replicas.unreplicated import Pool
 from pvefleet.guests.startup import Startup
-from pvefleet.guests.target_node import TargetNode
-from pvefleet.guests.unreplicated_data import Pool
 
 GIB = 2**30
 DIED = 1_000_000

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.core.errors import Refused
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
@@ -17,7 +17,7 @@ from pvefleet.failover.decision import Decision
 from pvefleet.failover.findings import failover_row
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
-from pvefleet.guests import last_copy
+from pvefleet.guests.replicas import last_copy
 from pvefleet.migration.migrate_and_failback import Failback, Switchover
 from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.decide import FailoverOptions, decide_failover
@@ -15,7 +15,7 @@ from pvefleet.failover.findings import failover_row
 from pvefleet.failover.salvage import Salvage
 from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.node_fit import can_recover
+from pvefleet.guests.placement.node_fit import can_recover
 from pvefleet.migration.migrate_and_failback import Switchover
 from tests.support.failover_stage import make_failback_stage, stage_with_dead_node
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, failover_facts, make_failover_world

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.core.errors import NotNow, Refused
 from pvefleet.engine import planning, runs
 from pvefleet.failover.salvage import Salvage

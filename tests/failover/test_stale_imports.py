@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
 from pvefleet.failover.procedure import Failover, Premise

@@ -8,12 +8,12 @@ import pytest
 
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.failover.decision import Relocated
 from pvefleet.failover.takeover_checks import all_failed_over, starts_have_ended
-from pvefleet.guests.gates import runs_nowhere_else
+from pvefleet.guests.steps.gates import runs_nowhere_else
 from tests.support.failover_world import failover_facts, make_failover_world
 from tests.support.in_memory.world import World
 

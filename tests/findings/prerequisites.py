@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from pvefleet.facts.acme import PRODUCTION, STAGING
+from pvefleet.facts.pve.acme import PRODUCTION, STAGING
 from tests.findings.cases.case import Fault
 from tests.findings.cases.cluster import boot_removed_node
 from tests.findings.change_cases.case import answers, kill, set_on

@@ -12,10 +12,10 @@ import pytest
 
 from fabfile import ns
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.replication import REPLICATION
 from tests.support.failover_world import make_failover_world
 from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.in_memory.world import World

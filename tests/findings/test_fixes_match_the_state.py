@@ -11,7 +11,7 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning
-from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.replication.status import replication_report

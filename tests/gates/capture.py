@@ -20,8 +20,8 @@ from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.state_machine import Act, Effect, History, Observe, Record, drive_lane
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.memberships import EVIDENCE
-from pvefleet.facts.qnetd import QNETD, QnetdFacts
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.quorum.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Section
 from tests.gates.source import trace_lanes
 from tests.support.in_memory.stage import Stage

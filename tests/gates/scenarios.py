@@ -10,7 +10,7 @@ from typing import Any
 
 from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown
 from pvefleet.findings.failover import HA_NOT_RECOVERING, UNREPLICATED_DATA
-from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.guests.replicas.jobs import JobSettings
 from pvefleet.maintenance.ceph_steps import CephBefore
 from pvefleet.replication.declared_jobs import Declaration
 from tests.gates import faults

@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Refused, UnreachableReason
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
 from pvefleet.guest_power.procedures import StartGuests, StopGuests
-from pvefleet.guests import gates
+from pvefleet.guests.steps import gates
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.migration.migrate_and_failback import Migrate
 from pvefleet.snapshots.rollback import RollbackGuest

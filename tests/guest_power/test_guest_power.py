@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.facts.black_box import BLACK_BOX, LastGuest, LastSeen
+from pvefleet.facts.agent.black_box import BLACK_BOX, LastGuest, LastSeen
 from pvefleet.facts.observation import Seen
 from pvefleet.guest_power.premise import PowerGuest
 from pvefleet.guest_power.procedures import (

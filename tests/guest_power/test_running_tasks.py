@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport
+from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
 from pvefleet.guest_power.procedures import RebootGuests, ShutDownGuests, StartGuests, StopGuests

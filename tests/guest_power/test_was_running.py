@@ -15,8 +15,8 @@ from pvefleet.agent import black_box_content
 from pvefleet.agent.black_box_on_node import keep
 from pvefleet.core.errors import Refused
 from pvefleet.engine import planning
-from pvefleet.facts.black_box import BLACK_BOX, LAST_SEEN, LastGuest, LastSeen, parse_summary
-from pvefleet.facts.boot_records import BOOT_RECORDS, TASK_HISTORY
+from pvefleet.facts.agent.black_box import BLACK_BOX, LAST_SEEN, LastGuest, LastSeen, parse_summary
+from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import OtherCluster
 from pvefleet.failover.decide import StartPolicy

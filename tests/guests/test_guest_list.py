@@ -8,9 +8,10 @@ import pytest
 
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode, UsageError
-from pvefleet.facts import cluster, guest_configs
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts import cluster
+from pvefleet.facts.guests import configs as guest_configs
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.report import ListedGuest
 from pvefleet.guests.selector import SelectorError, parse

@@ -10,13 +10,13 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.cluster.node_standing import Standing
-from pvefleet.cluster.outside_hosts import without_outside_disks
+from pvefleet.cluster.nodes.outside_hosts import without_outside_disks
+from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Severity
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.volumes import VOLUMES
-from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests import selection
 from pvefleet.guests.selector import SelectorError, parse
 from pvefleet.snapshots import snapshot_guests

@@ -8,7 +8,7 @@ import pytest
 
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.status.reports import status_report

@@ -11,11 +11,11 @@ import pytest
 from pvefleet.access.shell import ssh_command
 from pvefleet.access.shell import ssh_command as console_command
 from pvefleet.access.shell.console import Console, console_of
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Refused, Unreachable
 from pvefleet.engine import planning, runs
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.ssh.openssh import Hop
 from pvefleet.guests.list_command import list_guests

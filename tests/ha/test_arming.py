@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.evidence import Proof
 from pvefleet.core.evidence_level import Level
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import interrupted_runs

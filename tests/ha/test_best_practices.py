@@ -11,13 +11,13 @@ from pvefleet.app.on_node import replay_fleet
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
-from pvefleet.facts import recording
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA, HA_HISTORY
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.pve.ha import HA, HA_HISTORY
+from pvefleet.facts.replay import recording
 from pvefleet.fleet.environment import Environment
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.status_command import ha_status, ha_status_report

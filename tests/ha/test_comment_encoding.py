@@ -7,7 +7,7 @@ import tarfile
 
 import pytest
 
-from pvefleet.facts import ha
+from pvefleet.facts.pve import ha
 from pvefleet.ha import resources_command
 
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Step
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
 from pvefleet.ha import systemd_services
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import interrupted_runs, kill_sweep

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
 from pvefleet.ha.disarm import ArmHa, DisarmHa
@@ -15,13 +15,7 @@ from tests.support import interrupted_runs, kill_sweep
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.scenarios.disarmed_ha import (
-    ARM,
-    DISARM,
-    RUN,
-    stage_with_armed_ha,
-    stage_with_disarmed_ha,
-)
+from tests.support.scenarios.disarmed_ha import ARM, DISARM, RUN, stage_with_armed_ha, stage_with_disarmed_ha
 
 RESTART = "systemctl restart corosync"
 

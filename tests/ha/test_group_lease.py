@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import journal_copies, runs
 from tests.support.scenarios.ha_manage_groups import make_group_change, pve8_stage_with_group
 from tests.support.scenarios.ha_manage_rules import RUN, plan_rule_change

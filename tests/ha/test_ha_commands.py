@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from lab.pve.ha import section
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.procedure import Failover

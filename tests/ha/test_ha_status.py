@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.checks import ha_findings, ha_groups_report, ha_report, ha_rules_report, ha_summary
 from pvefleet.ha.report import HaState, Maintenance, ManagerState
 from tests.support.ha_reports import codes_and_subjects, finding_with_code, make_ha_world, node_row, service_states

@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.best_practices import watchdog_findings
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.world import World

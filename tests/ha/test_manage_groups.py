@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import journal_copies, runs
 from pvefleet.ha import rules_command

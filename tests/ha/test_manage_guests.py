@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import journal_copies, runs
 from pvefleet.ha.manage_resources import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from pvefleet.app.change import ChangeOptions
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.ha import guest_journal

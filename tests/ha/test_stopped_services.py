@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunState
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
-from pvefleet.facts.services import UNIT_JOURNALS
+from pvefleet.facts.host.services import UNIT_JOURNALS
 from pvefleet.guest_power.procedures import StartGuests, StopGuests
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.manage_resources import DisableGuests

@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster import assemble
-from pvefleet.facts.ha import HA, HA_HISTORY
+from pvefleet.facts.pve.ha import HA, HA_HISTORY
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report, ha_summary
 from pvefleet.ha.view import ha_summary_text
 from tests.support.in_memory.world import World

@@ -8,7 +8,7 @@ import pytest
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.runs import resume_run, show_run
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import UsageError
 from pvefleet.maintenance import command
 from pvefleet.maintenance.drain_node import Drain

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.maintenance.checks import accepts_guests
 from pvefleet.maintenance.command import undrain_from_journals

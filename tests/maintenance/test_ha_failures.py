@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from parsers import ha_resources_cfg
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine.procedure import REFUSED
-from pvefleet.facts.guest_tasks import GUEST_TASKS
-from pvefleet.facts.ha import HA
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.crm_commands import crm_move_command
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.ha.resource_steps import settings_of
@@ -19,12 +19,7 @@ from pvefleet.maintenance import checks, stop_steps
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.drain_plan import READS
 from pvefleet.maintenance.guest_verdicts import StoppedGuest
-from tests.support.drain_stage import (
-    SHARED_DISK_CONF,
-    make_drain_world,
-    make_empty_world,
-    with_storages,
-)
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world, make_empty_world, with_storages
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.drain import run, running_guests

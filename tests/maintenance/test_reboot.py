@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.runs import undo_run
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.maintenance.command import undrain_from_journals

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.run_report import build_run_report
 from pvefleet.maintenance.command import undrain_from_journals
@@ -15,12 +15,7 @@ from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
 from tests.support import kill_sweep
-from tests.support.drain_stage import (
-    SHARED_DISK_CONF,
-    make_drain_stage,
-    make_empty_world,
-    with_storages,
-)
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage, make_empty_world, with_storages
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run

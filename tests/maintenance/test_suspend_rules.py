@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from lab.pve.ha import section
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import planning, runs
 from pvefleet.ha.checks import ha_report
 from pvefleet.maintenance.drain_node import Drain

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine import journal_copies
-from pvefleet.guests import guest_state
+from pvefleet.guests.steps import guest_state
 from pvefleet.maintenance.command import undrain_from_journals
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.undrain_node import Undrain

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Refused
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept

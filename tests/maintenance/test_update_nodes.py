@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from parsers.apt_get_s import PackageChange
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import runs
 from pvefleet.ha.recover import RecoverGuest
 from pvefleet.maintenance import node_outage, update_packages

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.maintenance.reboot_nodes import Reboot
 from tests.support import kill_sweep

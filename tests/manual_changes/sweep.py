@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from pvefleet.app import runs as run_commands
-from pvefleet.cluster.run import RunEvent, RunReport, RunState
+from pvefleet.cluster.runs.report import RunEvent, RunReport, RunState
 from pvefleet.core.errors import PvefleetError, Refused
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import run_state, step_history

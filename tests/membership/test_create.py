@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.create import CreateCluster

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Lane, Procedure

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.membership.join import JoinCluster, Transport

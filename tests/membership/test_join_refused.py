@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Refused
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.engine import planning, runs

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import planning, runs
 from pvefleet.membership.join import JoinCluster
 from tests.support import kill_sweep

@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.app.change import ProcedureWithFacts
 from pvefleet.core.errors import Refused
-from pvefleet.facts.run_storage import RUN_STORAGE
+from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.membership import membership_command as membership
 from pvefleet.membership.create import CreateCluster

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.membership.connectivity import select_participants
 from pvefleet.membership.preflight_records import Candidate, LinkEnd, Participant
 from tests.support.in_memory.world import World

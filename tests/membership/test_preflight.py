@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from pvefleet.cluster.node_standing import node_standing, restrict_to_nodelist
+from pvefleet.cluster.nodes.standing import node_standing, restrict_to_nodelist
 from pvefleet.cluster.report import SuiteOutcome, SuiteTest
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Severity
 from pvefleet.core.node import CommandResult
-from pvefleet.facts.ha import HA
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.membership import preflight
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts

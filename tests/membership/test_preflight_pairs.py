@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from pvefleet.core.node import CommandResult
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_network import network_findings
 from pvefleet.membership.preflight_records import Candidate, Pairs

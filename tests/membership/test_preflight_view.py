@@ -6,7 +6,7 @@ import io
 
 import pytest
 
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_records import Candidate
 from pvefleet.membership.preflight_report import preflight_report

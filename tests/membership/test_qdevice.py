@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Step
 from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice

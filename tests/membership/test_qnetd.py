@@ -11,7 +11,7 @@ import pytest
 from parsers.corosync_qnetd_tool import QnetdClient, QnetdCluster
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.qnetd import QnetdFacts, QnetdServer, QnetdSide
+from pvefleet.facts.quorum.qnetd import QnetdFacts, QnetdServer, QnetdSide
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
 from pvefleet.membership.qdevice_status import QdeviceNodeRow, QnetdRow, qdevice_report

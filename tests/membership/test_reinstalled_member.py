@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunEvent, RunState
+from pvefleet.cluster.runs.report import RunEvent, RunState
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning, runs

@@ -11,12 +11,12 @@ import pytest
 from pvefleet.core.evidence import Proof
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Finding
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.mentions import MENTIONS
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.mentions import MENTIONS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings import removal
 from pvefleet.findings.catalogue import kind_by_code, kinds_in
 from pvefleet.membership.remove_findings import removal_findings

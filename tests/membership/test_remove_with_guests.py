@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.membership.remove import RemoveNode
 from tests.support.drain_stage import SHARED_DISK_CONF

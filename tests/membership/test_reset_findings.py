@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.preflight import PREFLIGHT
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.findings import separation as catalogue
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.membership.reset_checks import deletable_guests, reset_findings

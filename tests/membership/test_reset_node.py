@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.procedure import Lane
 from pvefleet.membership.reset import ResetNode, ResetPremise

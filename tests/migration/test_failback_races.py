@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine import planning, runs
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
-from pvefleet.guests.guest_lanes import TASK_SECONDS
+from pvefleet.guests.steps.guest_lanes import TASK_SECONDS
 from pvefleet.migration.migrate_and_failback import Failback
 from tests.support import interrupted_runs
 from tests.support.failover_stage import make_failback_stage

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import UsageError
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
 from pvefleet.ha import crm_commands
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from tests.support import kill_sweep

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage, make_drain_world

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import TakenRisk
+from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.bmc import Power, PowerReading
 from pvefleet.core.evidence_level import Level

@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from pvefleet.app.registry import procedure_class
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.journal import read_header

@@ -18,17 +18,18 @@ from pvefleet.core.inventory import Policy
 from pvefleet.engine.announcement import read_announcement
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import read_entries, read_header
-from pvefleet.facts import alerts, restore_tests
-from pvefleet.facts.backup_keys import BACKUP_KEYS
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.held_run import FOLDER
-from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
-from pvefleet.facts.node_restore import RESTORE_STATE
+from pvefleet.facts.agent import alerts
+from pvefleet.facts.backup import trials as restore_tests
+from pvefleet.facts.backup.keys import BACKUP_KEYS
+from pvefleet.facts.backup.node_restore import RESTORE_STATE
+from pvefleet.facts.backup.takeovers import TAKEOVERS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.runs.held_run import FOLDER
+from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.sources import ParseCache
-from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.fleet.objectives import objectives_of, with_installed_objectives
-from pvefleet.guests import hold_program
+from pvefleet.guests.backup import hold_program
 from pvefleet.recovery.guest_restore.trial_host_program import Host
 from pvefleet.status.waivers_command import load_waivers
 from tests.support import local_sources

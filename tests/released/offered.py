@@ -10,7 +10,7 @@ from invoke.parser.argument import Argument
 import parsers
 import tasks as on_a_node
 from fabfile import ns as from_a_workstation
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.section import all_sections

@@ -13,8 +13,8 @@ import pytest
 from pvefleet.agent.alerts.outbox import Outbox
 from pvefleet.agent.alerts.senders import Attempt
 from pvefleet.agent.alerts.settings import load_settings
-from pvefleet.facts.alerts import ALERTS_DIRECTORY, SETTINGS_FILE
-from pvefleet.facts.database_check_program import node_report, read_files
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE
+from pvefleet.facts.database.check_program import node_report, read_files
 from pvefleet.recovery.backup.retention import INDEX, read_index
 from pvefleet.recovery.backup.store_command import remove_expired
 from tests.released.database_swap import SWAP, load_swap, repair

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.backup_on_node import keep
 from pvefleet.engine.codec import encode

@@ -20,8 +20,8 @@ from lab.pve.pmxcfs.memdb import Memdb
 from lab.pve.pmxcfs.store import Store
 from pvefleet.diagnosis.logs import command as logs
 from pvefleet.engine.backups import backup_program
-from pvefleet.facts import recording
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.replay import recording
 from pvefleet.ha.suspended_rules import SuspendedRule
 from pvefleet.runbooks import recovery_history_command
 from pvefleet.runbooks.drill import PastRecovery

@@ -19,7 +19,7 @@ from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
 from pvefleet.failover.salvage import Salvage
-from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.guests.replicas.jobs import JobSettings
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 from pvefleet.replication.apply import ApplyJobs

@@ -6,17 +6,17 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport
+from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.replica_space import capacity_findings
-from pvefleet.guests.replication_jobs import JobSettings
-from pvefleet.guests.replication_view import JobPlace
-from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node
-from pvefleet.guests.target_node import target_node
+from pvefleet.guests.placement.replica_space import capacity_findings
+from pvefleet.guests.placement.target_node import target_node
+from pvefleet.guests.replicas.jobs import JobSettings
+from pvefleet.guests.replicas.model import JobPlace
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.guests.replicas.jobs import JobSettings
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.declared_jobs import Declaration
 from tests.support.in_memory.process import Killed, Process

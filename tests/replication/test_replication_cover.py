@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from parsers import guest_conf, storage_cfg
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
-from pvefleet.guests.replication_coverage import replicated_volumes
+from pvefleet.guests.replicas.coverage import replicated_volumes
 from pvefleet.replication.status import replication_report
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World, make_storage_world

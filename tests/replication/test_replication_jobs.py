@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.guests.replication_jobs import JobSettings, jobs_are_removed
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.guests.replicas.jobs import JobSettings, jobs_are_removed
 from pvefleet.replication.create import CreateJob
 from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob
@@ -30,10 +30,7 @@ from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.pending_imports import add_import
-from tests.support.replication_stage import (
-    job_options,
-    make_replication_stage,
-)
+from tests.support.replication_stage import job_options, make_replication_stage
 
 RUN = "20261121-032104-0001"
 CREATE = CreateJob(100, "pve03", JobSettings("*/15"))

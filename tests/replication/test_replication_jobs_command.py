@@ -10,7 +10,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.guests.replicas.jobs import JobSettings
 from pvefleet.replication import jobs_command as replication_jobs
 from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration

@@ -7,18 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunEvent, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunEvent, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.engine import planning, runs
 from pvefleet.replication.run import RunJob
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.programs.replication import SCHEDULER_SECONDS
 from tests.support.in_memory.stage import Stage
-from tests.support.replication_stage import (
-    job_options,
-    make_replication_stage,
-    start_replication,
-)
+from tests.support.replication_stage import job_options, make_replication_stage, start_replication
 
 SCHEDULE_NOW_ON_OWNER = ("pve01", "pvesr schedule-now 100-0")
 

@@ -9,14 +9,14 @@ from typing import ClassVar
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
-from pvefleet.guests.replication_jobs import job_is_disabled, job_is_enabled
+from pvefleet.guests.replicas.jobs import job_is_disabled, job_is_enabled
 from pvefleet.replication.steps import READS, disable_step, enable_step
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage

@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.runbooks.filled import Condition, FilledStep, NativeCommand
 from tests.support.scenarios.runbook_environment import FakeRunbookEnvironment, Killed
 

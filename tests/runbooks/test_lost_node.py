@@ -7,7 +7,7 @@ import pytest
 from pvefleet.core.errors import Refused
 from pvefleet.engine.journal_copies import KnownRuns
 from pvefleet.evidence import power_on_checks
-from pvefleet.facts.black_box import LastGuest, LastSeen
+from pvefleet.facts.agent.black_box import LastGuest, LastSeen
 from pvefleet.failover.salvage import Salvage
 from pvefleet.runbooks.filled import FilledStep
 from pvefleet.runbooks.list_show_print_command import show_runbook

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.boot_records import TASKS_AFTER_RECENT_BOOT
+from pvefleet.facts.agent.boot_records import TASKS_AFTER_RECENT_BOOT
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook
 from tests.support.drain_stage import SHARED_DISK_CONF, make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of

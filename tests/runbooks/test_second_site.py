@@ -15,7 +15,7 @@ from pvefleet.app.change import ChangeOptions
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import ClusterEntry, Endpoint, Inventory, Standby
-from pvefleet.facts.takeovers import Takeover
+from pvefleet.facts.backup.takeovers import Takeover
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.execution_io_command import ClusterIO
 from pvefleet.runbooks.filled import FilledRunbook, FilledStep

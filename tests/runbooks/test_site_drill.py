@@ -12,7 +12,7 @@ import pytest
 
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import ClusterEntry, Inventory, Policy, Standby
-from pvefleet.facts.takeovers import Takeover
+from pvefleet.facts.backup.takeovers import Takeover
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.drill_command import run_drill
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, GuestListSource

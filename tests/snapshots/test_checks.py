@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from parsers import guest_conf, guest_listsnapshot
 from pvefleet.core.errors import ExitCode, UnreachableReason
-from pvefleet.facts.zfs import SNAPSHOT_SIZES
+from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.listing import snapshot_list, walk_snapshot_tree
 from pvefleet.snapshots.report import GuestSnapshots, SnapshotListReport, SnapshotOrigin, SnapshotState

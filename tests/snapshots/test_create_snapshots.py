@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
-from pvefleet.guests.guest_lanes import Limits
+from pvefleet.guests.steps.guest_lanes import Limits
 from pvefleet.snapshots.create import CreateSnapshots
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage

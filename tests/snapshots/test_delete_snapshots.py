@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.node_tasks import queue_deletion

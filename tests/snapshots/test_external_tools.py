@@ -17,13 +17,13 @@ from rich.console import Console
 from rich.theme import Theme
 
 from pvefleet.core.errors import ExitCode
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import MARKER_PREFIX
-from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.sources import Answer, Answers
-from pvefleet.facts.volumes import VOLUMES
-from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
-from pvefleet.facts.zfs_references import ZFS_REFERENCES, ZfsReferences, parse_references
+from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
+from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES, ZfsReferences, parse_references
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.external_tools import tool_of_snapshot
 from pvefleet.snapshots.orphans import find_orphans

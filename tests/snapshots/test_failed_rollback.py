@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept

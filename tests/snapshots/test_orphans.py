@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.volumes import VOLUMES
-from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.snapshots.report import OrphansReport

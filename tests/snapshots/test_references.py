@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept

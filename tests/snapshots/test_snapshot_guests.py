@@ -5,8 +5,8 @@ If RAM is saved, the disks are snapshotted long after the time that the configur
 
 from __future__ import annotations
 
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.snapshots.snapshot_guests import time_spread_note
 from tests.support.in_memory.world import make_storage_world
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.snapshots.create_checks import snapshot_blockers
 from tests.support.in_memory.world import make_storage_world

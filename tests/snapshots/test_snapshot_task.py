@@ -12,10 +12,10 @@ from typing import BinaryIO
 import pytest
 
 from pvefleet.engine.procedure import REFUSED, Command
-from pvefleet.facts.replication import LOGS
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.lock_kinds import TASK_LOCKS
-from pvefleet.guests.locks import unlock_command
+from pvefleet.facts.guests.replication import LOGS
+from pvefleet.guests.locks.kinds import TASK_LOCKS
+from pvefleet.guests.locks.removal import unlock_command
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.snapshots.node_tasks import queue_deletion, queue_snapshot
 from tests.support.script_kills import write_kill_trap
 from tests.support.sweep_sampling import sample_kill_points

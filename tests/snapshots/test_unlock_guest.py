@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunState
 from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept

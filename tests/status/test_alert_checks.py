@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from pvefleet.facts.alerts import ALERT_STATUS
+from pvefleet.facts.agent.alerts import ALERT_STATUS
 from pvefleet.status.check import check_report
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW

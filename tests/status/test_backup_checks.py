@@ -12,13 +12,13 @@ from pvefleet.app.on_node import replay_fleet
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.core.inventory import Policy
 from pvefleet.core.objectives import GuestObjectives
-from pvefleet.facts import recording
-from pvefleet.facts.backup_jobs import BACKUP_JOBS, BACKUP_TASKS
-from pvefleet.facts.backups import BACKUP_LIST, CACHED_BACKUP_LIST
+from pvefleet.facts.backup.backups import BACKUP_LIST, CACHED_BACKUP_LIST
+from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS
 from pvefleet.facts.cluster import script_for_sections
+from pvefleet.facts.replay import recording
 from pvefleet.fleet.environment import Environment
-from pvefleet.guests.backups import BackupState, backup_times
-from pvefleet.guests.restore_points import restore_points
+from pvefleet.guests.backup.backups import BackupState, backup_times
+from pvefleet.guests.backup.restore_points import restore_points
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.check_report import Waiver

@@ -7,10 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from pvefleet.core.errors import ExitCode, UsageError
-from pvefleet.facts.certificates import CERTIFICATES
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.health import HEALTH
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.pve.certificates import CERTIFICATES
+from pvefleet.facts.pve.ha import HA
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport, Waiver
 from tests.support.certificates import CA_CERTIFICATE, NODE_CERTIFICATE, openssl_output

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.status.check import check_report
 from pvefleet.status.link_checks import shared_bridge_findings

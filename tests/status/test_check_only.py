@@ -5,19 +5,19 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.black_box import BLACK_BOX
-from pvefleet.facts.ceph import CEPH
-from pvefleet.facts.certificates import CERTIFICATES
-from pvefleet.facts.corosync import REACH
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.held_run import RUNS
-from pvefleet.facts.next_boot import NEXT_BOOT
-from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.agent.black_box import BLACK_BOX
+from pvefleet.facts.boot.next_boot import NEXT_BOOT
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.pve.certificates import CERTIFICATES
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import REACH
+from pvefleet.facts.quorum.preflight import PREFLIGHT
+from pvefleet.facts.runs.held_run import RUNS
+from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import Waiver
 from pvefleet.status.check_sources import AREAS

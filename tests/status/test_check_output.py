@@ -18,7 +18,7 @@ from pvefleet.app.command_line import parser_for, rewrite_for_invoke
 from pvefleet.app.context import FleetContext
 from pvefleet.app.on_node import replay_fleet
 from pvefleet.core.errors import InventoryError
-from pvefleet.facts import recording
+from pvefleet.facts.replay import recording
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status import check_command

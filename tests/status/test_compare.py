@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 
-from pvefleet.facts.database import DATABASE
+from pvefleet.facts.database.contents import DATABASE
 from pvefleet.status.compare import CompareReport, Undone, compare_report
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World

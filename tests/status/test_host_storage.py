@@ -10,7 +10,7 @@ import pytest
 from pvefleet.agent.alerts.causes import explains
 from pvefleet.agent.alerts.snapshot import take_snapshot
 from pvefleet.core.finding import Finding
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.html_view import status_page
 from pvefleet.status.report import StatusReport

@@ -8,12 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.backup_keys import BACKUP_KEYS
-from tests.support.backup_scenarios import (
-    backup_checker,
-    encrypt,
-    make_backed_up_world,
-)
+from pvefleet.facts.backup.keys import BACKUP_KEYS
+from tests.support.backup_scenarios import backup_checker, encrypt, make_backed_up_world
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.command import cluster_status

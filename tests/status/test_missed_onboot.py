@@ -8,7 +8,7 @@ import pytest
 
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.section import OtherCluster
 from pvefleet.guest_power.procedures import StartGuests
 from pvefleet.status.check import check_report, checked_sections

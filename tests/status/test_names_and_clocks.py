@@ -10,9 +10,9 @@ from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.health import HEALTH
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS

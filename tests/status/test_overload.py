@@ -14,14 +14,15 @@ from pvefleet.cluster.report import ClusterReport
 from pvefleet.core.errors import ExitCode, TimedOut
 from pvefleet.core.inventory import Policy
 from pvefleet.core.node import CommandResult
-from pvefleet.facts import cluster, recording
-from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts import cluster
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.pve.certificates import CERTIFICATES
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.replay import recording
 from pvefleet.facts.section import all_sections
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.waiting import WaitSnapshot

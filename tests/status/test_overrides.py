@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
 from pvefleet.status.report import Override, OverrideKind, StatusReport
 from pvefleet.status.reports import status_report
 from tests.support.in_memory.world import World, make_storage_world

@@ -9,11 +9,12 @@ import pytest
 
 from pvefleet.app.on_node import replay_fleet
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.facts import cluster, recording
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts import cluster
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.replay import recording
 from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import Environment
 from pvefleet.guests.list_command import list_guests

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
 from pvefleet.engine.journal import Entry
-from pvefleet.facts.held_run import RUNS, SOURCES
+from pvefleet.facts.runs.held_run import RUNS, SOURCES
 from pvefleet.status.reports import status_report
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.process import Killed

@@ -8,9 +8,9 @@ import pytest
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
+from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST, ActiveTrial
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.restore_tests import ACTIVE_RESTORE_TEST, ActiveTrial
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS

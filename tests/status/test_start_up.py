@@ -58,7 +58,7 @@ RARE_CASES = (
     "pvefleet.app.other_clusters",
     "pvefleet.cluster.ceph_faults",
     "pvefleet.core.evidence",
-    "pvefleet.facts.certificates",
+    "pvefleet.facts.pve.certificates",
     "pvefleet.fleet.ssh.system_node",
     "pvefleet.guests.selector",
 )
@@ -89,11 +89,16 @@ def test_poll_starts_before_the_checks_are_imported(live: dict[str, list[str]]) 
 
 
 def test_live_status_imports_no_module_of_a_rare_case(live: dict[str, list[str]]) -> None:
-    assert set(live["exit"]) & {*RARE_CASES, "pvefleet.facts.recording"} == set()
+    assert set(live["exit"]) & {*RARE_CASES, "pvefleet.facts.replay.recording"} == set()
 
 
 def test_replay_imports_only_the_sections_that_a_live_status_reads(live: dict[str, list[str]], tmp_path: Path) -> None:
     replayed = modules_of_status(tmp_path, "--replay", "docs/recordings/healthy")
 
     additional = {name for name in replayed["exit"] if name.startswith("pvefleet.facts.")} - set(live["exit"])
-    assert additional == {"pvefleet.facts.file_limits", "pvefleet.facts.recording", "pvefleet.facts.redaction"}
+    assert additional == {
+        "pvefleet.facts.replay",
+        "pvefleet.facts.replay.file_limits",
+        "pvefleet.facts.replay.recording",
+        "pvefleet.facts.replay.redaction",
+    }

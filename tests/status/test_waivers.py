@@ -7,10 +7,10 @@ import io
 import pytest
 
 from pvefleet.core.subject import same_subject
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport, Waiver
 from tests.support.in_memory.world import make_storage_world

@@ -8,9 +8,9 @@ from typing import Any
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.objectives import GuestObjectives
-from pvefleet.facts.backup_jobs import BACKUP_JOBS, BACKUP_TASKS
-from pvefleet.facts.backup_keys import BACKUP_KEYS
-from pvefleet.facts.backups import BACKUP_LIST
+from pvefleet.facts.backup.backups import BACKUP_LIST
+from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS
+from pvefleet.facts.backup.keys import BACKUP_KEYS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.status.check import check_report
 from tests.support.in_memory.state.backups import BackupStorage

@@ -12,9 +12,9 @@ from lab.scenes import shell
 from lab.spec import CEPH_POOL
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.runs import resume_run
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine.state_machine import Phase
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.runbooks.filling import fill_runbook, templates_for
 from pvefleet.runbooks.lab_command import RehearsalLab
 from pvefleet.runbooks.library_command import in_language, named

@@ -9,7 +9,7 @@ import json
 from collections.abc import Callable, Sequence
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.status.check import check_report
 from pvefleet.status.host_health_checks import DISK_CHECKS

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
-from pvefleet.facts.mentions import MENTIONS
-from pvefleet.facts.replica_files import REPLICA_FILES
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.room import ROOM
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replica_files import REPLICA_FILES
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.mentions import MENTIONS
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.storage.zfs import ZFS
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, make_storage_world
 

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.firewall import CLUSTER_FILE, FIREWALL, HOST_FILE
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.network import NETWORK
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.host.firewall import CLUSTER_FILE, FIREWALL, HOST_FILE
+from pvefleet.facts.host.network import NETWORK
 from pvefleet.status.check import check_report
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import last_epoch
 from tests.support.in_memory.process import Process

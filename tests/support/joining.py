@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts

@@ -14,7 +14,7 @@ from typing import Any
 
 from lab.pve.cfs import CommandError
 from pvefleet.core.fingerprint import ClusterFingerprint
-from pvefleet.guests import hold_program
+from pvefleet.guests.backup import hold_program
 from pvefleet.recovery.backup.contents import INTERFACES, Backup, BackupFile, HostFiles
 from pvefleet.recovery.node_restore.node_program import DIRECTORY, Restore
 from pvefleet.recovery.node_restore.procedure import RestoreNode

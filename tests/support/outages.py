@@ -16,7 +16,7 @@ from pvefleet.core.inventory import BmcEntry
 from pvefleet.diagnosis.reboot_cause import sources
 from pvefleet.diagnosis.reboot_cause.command import node_why
 from pvefleet.diagnosis.reboot_cause.report import RebootCauseReport, Verdict
-from pvefleet.facts.kernel_messages import KEYWORDS
+from pvefleet.facts.host.kernel_messages import KEYWORDS
 from pvefleet.fleet.environment import Environment
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW

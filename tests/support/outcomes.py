@@ -1,6 +1,6 @@
 """The advice that a procedure gives after a successful run, without running it."""
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.advice import Fix, hint_text
 from pvefleet.engine.outcome import Outcome
 

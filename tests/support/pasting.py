@@ -26,8 +26,8 @@ from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import dispatch_change
 from pvefleet.app.task_definition import NODE_ARGUMENT, validate_arguments
-from pvefleet.cluster.expected_votes import offline_nodes
-from pvefleet.cluster.run import PlanReport
+from pvefleet.cluster.quorum.expected_votes import offline_nodes
+from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.evidence import Proof
 from pvefleet.core.finding import Finding
@@ -39,8 +39,8 @@ from pvefleet.engine.guard import SET_ENVIRONMENT, list_runs_script
 from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.held_run import RUNS
-from pvefleet.facts.qnetd import QnetdFacts, QnetdServer, QnetdSide
+from pvefleet.facts.quorum.qnetd import QnetdFacts, QnetdServer, QnetdSide
+from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.report import RunbookReport
 from tests.support.entry_conditions import evaluate_condition
@@ -290,7 +290,7 @@ def in_memory_fleet(world: World) -> Iterator[Fleet]:
         TemporaryDirectory() as directory,
         patch("pvefleet.fleet.ssh.connect.ssh_nodes", connect),
         patch("pvefleet.app.polling._proofs", proofs),
-        patch("pvefleet.facts.qnetd.probe_qnetd", probe_qnetd),
+        patch("pvefleet.facts.quorum.qnetd.probe_qnetd", probe_qnetd),
         patch.object(LivenessMonitor, "begin"),
         patch.object(LivenessMonitor, "seconds_until_ready", return_value=0.0),
         patch.object(LivenessMonitor, "observations", observations) if other else nullcontext(),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
-from pvefleet.facts.qnetd import QnetdServer
+from pvefleet.facts.quorum.qnetd import QnetdServer
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.qdevice import QDeviceModel

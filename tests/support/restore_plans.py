@@ -6,7 +6,7 @@ import json
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.planning import Planned

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from pvefleet.facts.archive_configs import parse_archive_config
+from pvefleet.facts.backup.archive_configs import parse_archive_config
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.recovery.guest_restore import choice
 from pvefleet.recovery.guest_restore.options import RestoreOptions

@@ -17,7 +17,7 @@ from pvefleet.app.context import FleetContext
 from pvefleet.app.hangup import hangup_as_interrupt
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.task import run_and_print
-from pvefleet.cluster.run import RunEvent, RunReport
+from pvefleet.cluster.runs.report import RunEvent, RunReport
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import run_state
 from pvefleet.fleet.environment import current_environment

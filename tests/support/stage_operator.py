@@ -23,7 +23,7 @@ from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.context import FleetContext
 from pvefleet.app.task import dispatch_change
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.run import CLOSED, PASSED, PlanReport, RunNoteReport, RunReport
+from pvefleet.cluster.runs.report import CLOSED, PASSED, PlanReport, RunNoteReport, RunReport
 from pvefleet.core.advice import Fix, fix_text, run_next
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.program import PROGRAM

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from pvefleet.facts.alerts import ALERTS_DIRECTORY, SETTINGS_FILE
-from pvefleet.facts.black_box import FOLDER, LAST_SEEN
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE
+from pvefleet.facts.agent.black_box import FOLDER, LAST_SEEN
 from tests.support.alert_receiver import CANARY, Receiver, lab_receiver
 from tests.support.console import run_on_console
 from tests.support.corosync_lab import sh

@@ -9,8 +9,8 @@ import pytest
 
 from lab.client import Lab
 from parsers import corosync_cfgtool_n, corosync_cmapctl, corosync_conf
-from pvefleet.cluster.timers import configured_timers, derive_timeouts, running_timers
-from pvefleet.cluster.totem import Applies, ConfEdit
+from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts, running_timers
+from pvefleet.cluster.quorum.totem import Applies, ConfEdit
 from pvefleet.corosync.conf_edit import with_version
 from pvefleet.corosync.link_edit import add_link, change_link, remove_link
 from pvefleet.corosync.totem_keys import TOTEM_KEYS, parse_settings

@@ -9,8 +9,8 @@ import pytest
 
 from lab.client import Lab
 from parsers import corosync_conf
-from pvefleet.cluster.timers import configured_timers, derive_timeouts
-from pvefleet.cluster.totem import ConfEdit
+from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts
+from pvefleet.cluster.quorum.totem import ConfEdit
 from pvefleet.corosync import rollback_timer
 from pvefleet.corosync.conf_edit import build_edits
 from pvefleet.corosync.link_edit import with_link, without_link

@@ -16,7 +16,7 @@ from fabfile import ns
 from lab.client import Lab
 from pvefleet.agent import single_file
 from pvefleet.agent.installation import PROGRAM as AGENT
-from pvefleet.facts.black_box import FOLDER, UNIT
+from pvefleet.facts.agent.black_box import FOLDER, UNIT
 from tests.support.console import run_on_console
 from tests.support.corosync_lab import sh
 from tests.support.labs import mark_lab_for_replacement

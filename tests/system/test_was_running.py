@@ -7,7 +7,7 @@ import json
 import pytest
 
 from lab.client import Lab
-from pvefleet.facts.black_box import LAST_SEEN
+from pvefleet.facts.agent.black_box import LAST_SEEN
 from tests.support.corosync_lab import sh
 from tests.support.labs import mark_lab_for_replacement
 from tests.system.conftest import Operator

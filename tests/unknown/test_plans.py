@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.run_review import plan_of_review
-from pvefleet.cluster.run import PlanReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunState
 from pvefleet.core.errors import Refused
 from pvefleet.engine import journal_copies, runs
 from pvefleet.snapshots.rollback import RollbackGuest

@@ -11,7 +11,7 @@ from pvefleet.cluster.report import ClusterReport
 from pvefleet.core.advice import Fix, fix_text, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.status.reports import links_report, status_report
 from pvefleet.views.console import console

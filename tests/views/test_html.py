@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.run_timeline import quorum_periods
-from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.cluster.timeline import NodeQuorum, QuorumPeriod, Span, TimelineReport
+from pvefleet.cluster.runs.report import RunReport, RunState
+from pvefleet.cluster.runs.timeline import NodeQuorum, QuorumPeriod, Span, TimelineReport
 from pvefleet.core.advice import remark
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.timeline import step_spans, unix_time
 from pvefleet.facts.cluster import assemble
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.recording import load
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.replay.recording import load
 from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
 from pvefleet.runbooks.drill_report import DrillMethod, GuestDrill
 from pvefleet.runbooks.drill_view import drill_page

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from pvefleet.cluster.run import RunState, ShownRun
+from pvefleet.cluster.runs.report import RunState, ShownRun
 from pvefleet.views.local_time import local_time, with_local_times
 from pvefleet.views.untrusted_text import sanitized
 from tests.support.report_output import present

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 
-from pvefleet.cluster.run import GuestMove, RunState, RunStep, ShownRun
+from pvefleet.cluster.runs.report import GuestMove, RunState, RunStep, ShownRun
 from pvefleet.views.console import console
 from pvefleet.views.run import print_moves, print_run
 

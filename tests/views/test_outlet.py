@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunEvent, RunState, ShownRun
+from pvefleet.cluster.runs.report import RunEvent, RunState, ShownRun
 from pvefleet.views.outlet import Outlet, defer_interrupts, outlet
 from pvefleet.views.progress import progress
 from tests.support.report_output import present

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from pvefleet.cluster.run import RunEvent
+from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.views.progress import progress
 
 TITLE = "disarm HA: guests run on, nothing is fenced or recovered, and so on"

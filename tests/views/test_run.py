@@ -12,8 +12,17 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from pvefleet.cluster.run import PlannedStep, PlanReport, RunEvent, RunReport, RunState, RunStep, ShownRun, TakenRisk
-from pvefleet.cluster.run_list import RunListReport, RunRow
+from pvefleet.cluster.runs.list_report import RunListReport, RunRow
+from pvefleet.cluster.runs.report import (
+    PlannedStep,
+    PlanReport,
+    RunEvent,
+    RunReport,
+    RunState,
+    RunStep,
+    ShownRun,
+    TakenRisk,
+)
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.views.console import console

@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 
 from pvefleet.access.shell.report import ExecReport, Execution
-from pvefleet.cluster.run import PlannedStep, PlanReport, RunEvent, RunReport, RunState, RunStep, TakenRisk
-from pvefleet.cluster.run_list import RunListReport, RunRow
+from pvefleet.cluster.runs.list_report import RunListReport, RunRow
+from pvefleet.cluster.runs.report import PlannedStep, PlanReport, RunEvent, RunReport, RunState, RunStep, TakenRisk
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import one_line
 from pvefleet.diagnosis.logs.report import LogLine, LogSource, LogsReport

@@ -11,7 +11,7 @@ import pytest
 from rich.console import Console
 
 from pvefleet.app.change import ChangeOptions
-from pvefleet.cluster.run import PlanReport
+from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, UsageError
 from pvefleet.wizards.cluster_command import wizard
 from pvefleet.wizards.cluster_report import Stage, WizardReport

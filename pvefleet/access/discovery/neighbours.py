@@ -9,9 +9,11 @@ from typing import Any
 from parsers.errors import ParseError
 from pvefleet.core.errors import NotUnderstood, Refused, TimedOut
 from pvefleet.core.node_name import node_name
-from pvefleet.facts import corosync, machine, pmxcfs
 from pvefleet.facts.cluster import NodeReading, facts_script
+from pvefleet.facts.host import machine
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.pve import pmxcfs
+from pvefleet.facts.quorum import corosync
 from pvefleet.facts.sources import Answers, Source
 
 # Each node's file holds the host keys by which the other nodes know it.

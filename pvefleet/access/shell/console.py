@@ -8,8 +8,8 @@ from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
-from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.inventory import Guest
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 
 _SERIAL_PORTS = ("serial0", "serial1", "serial2", "serial3")
 

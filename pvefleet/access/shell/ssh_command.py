@@ -16,8 +16,8 @@ from pvefleet.core.errors import NodeError, NotUnderstood, Refused, UsageError
 from pvefleet.core.inventory import Inventory, NodeEntry, matching_nodes
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.selector import parse

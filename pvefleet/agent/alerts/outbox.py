@@ -23,7 +23,7 @@ from pvefleet.agent.alerts.formats import webhook_body
 from pvefleet.agent.alerts.mail import send_mail
 from pvefleet.agent.alerts.senders import Attempt, run_hook, send_http
 from pvefleet.agent.alerts.settings import AlertSettings, WebhookFormat
-from pvefleet.facts.alerts import ALERTS_DIRECTORY, Channel, ChannelStatus, parse_channel_status
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, Channel, ChannelStatus, parse_channel_status
 from pvefleet.node_runtime.durable_files import replace_file
 
 MAX_MESSAGES = 200

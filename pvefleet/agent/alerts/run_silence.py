@@ -11,7 +11,7 @@ from pvefleet.core.formatting import span
 from pvefleet.engine.announcement import MAX_SILENCE, Announced, Announcement
 from pvefleet.engine.journal import TAKEN
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.held_run import HeldRun
+from pvefleet.facts.runs.held_run import HeldRun
 from pvefleet.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED
 
 _CLOCK_TOLERANCE = 5.0

@@ -11,7 +11,7 @@ from typing import Any
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.alerts import SETTINGS_FILE, Channel
+from pvefleet.facts.agent.alerts import SETTINGS_FILE, Channel
 
 DEFAULT_TIMEOUT = 10.0
 _FORMATS = (1, 2)

@@ -17,7 +17,7 @@ from pvefleet.core.advice import Hint, native_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import PasswordSource
 from pvefleet.evidence.bmc import fetch_secret
-from pvefleet.facts.alerts import Channel
+from pvefleet.facts.agent.alerts import Channel
 from pvefleet.fleet.environment import Environment, expand_path
 from pvefleet.fleet.hosts_schema import suggest_similar
 from pvefleet.fleet.toml_file import read_toml, unquote_number

@@ -15,7 +15,7 @@ from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy
 from pvefleet.core.node import Node
 from pvefleet.engine.announcement import read_announcement
 from pvefleet.engine.codec import decode
-from pvefleet.facts.alerts import ALERTS_DIRECTORY
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.node_runtime.programs import python_program
 

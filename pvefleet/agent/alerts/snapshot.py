@@ -18,7 +18,7 @@ from pvefleet.facts.observation import ProblemKind, observations_at, observation
 from pvefleet.findings.ceph import OSD_DOWN
 from pvefleet.findings.quorum import CLUSTER_PARTITIONED, QUORUM_LOST
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
-from pvefleet.guests.replication_view import replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.status.check import all_checks
 from pvefleet.status.check_report import CheckReport
 from pvefleet.status.check_sources import AREAS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.run import CLOSED, RunState
+from pvefleet.cluster.runs.report import CLOSED, RunState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
 from pvefleet.engine.journal import Entry, run_state

@@ -19,7 +19,7 @@ from pathlib import Path
 from pvefleet.app.change import ChangeOptions, RepeatedChange, new_run_id
 from pvefleet.app.consent import confirm_plan
 from pvefleet.app.registry import view_of
-from pvefleet.cluster.run import PlanReport, RunEvent, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunEvent, RunReport, RunState
 from pvefleet.cluster_power.emergency.hand_over_command import Contact, Contacts
 from pvefleet.cluster_power.emergency.order import END_NUMBER, off_step
 from pvefleet.cluster_power.emergency.procedure import HAND_OVER_TIMEOUT, EmergencyShutdown, plan_emergency

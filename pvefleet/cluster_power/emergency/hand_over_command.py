@@ -15,9 +15,10 @@ from pvefleet.cluster_power.emergency.procedure import HAND_OVER_TIMEOUT
 from pvefleet.cluster_power.emergency.record import NewerFormat, NodeRecord, read_records
 from pvefleet.core.errors import NodeError, PvefleetError, TimedOut
 from pvefleet.core.node import Node, Outcome
-from pvefleet.facts import cluster, pmxcfs
+from pvefleet.facts import cluster
 from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve import pmxcfs
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import compose_script, script_seconds
 from pvefleet.fleet.fanout import start_in_background

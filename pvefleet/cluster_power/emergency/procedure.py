@@ -13,9 +13,9 @@ from typing import ClassVar
 from pvefleet.cluster import ceph_health, cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_standing import without_unjoined_nodes
+from pvefleet.cluster.nodes.standing import without_unjoined_nodes
 from pvefleet.cluster.releases import lacks_disarm_command
-from pvefleet.cluster.run import Details
+from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power import shutdown_marker
 from pvefleet.cluster_power.emergency.bundle import bundle_for
@@ -40,14 +40,14 @@ from pvefleet.engine import planning
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Command, Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.facts.black_box import BLACK_BOX
-from pvefleet.facts.ceph import CEPH
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.findings.config import NODE_OF_ANOTHER_CLUSTER
 from pvefleet.findings.emergency import (
     EMERGENCY_INTERRUPTS_TASKS,

@@ -7,14 +7,14 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pvefleet.app.change import ChangeOptions, RepeatedChange, run_change
-from pvefleet.cluster import departure
-from pvefleet.cluster import expected_votes as expected
+from pvefleet.cluster.quorum import departure
+from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.evidence.command import parse_off_statements
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.skipped_node import restrict_to_polled_nodes
 from pvefleet.views.present import present_note

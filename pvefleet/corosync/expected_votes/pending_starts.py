@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterator, Sequence
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 
 _STARTED = (None, "started", "enabled")
 

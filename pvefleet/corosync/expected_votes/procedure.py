@@ -12,8 +12,8 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster import expected_votes as expected
-from pvefleet.cluster.timers import cluster_timers
+from pvefleet.cluster.quorum import expected_votes as expected
+from pvefleet.cluster.quorum.timers import cluster_timers
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -24,11 +24,11 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Command, Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.corosync import SETTINGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.machine_states import MACHINE_STATES
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import SETTINGS
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
 
 _COMMAND_SECONDS = 10.0

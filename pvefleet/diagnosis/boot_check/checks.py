@@ -11,14 +11,14 @@ from parsers.ip_addr import Interface
 from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
 from pvefleet.diagnosis.boot_check import loader, network, system
-from pvefleet.facts.boot_files import BOOT_FILES
-from pvefleet.facts.boot_nics import BOOT_NICS, BootNics
-from pvefleet.facts.boot_system import BOOT_HOSTNAME, DKMS, ENCRYPTION_ROOTS, FSTAB, ORDERING_CYCLES
+from pvefleet.facts.boot.files import BOOT_FILES
+from pvefleet.facts.boot.next_boot import NEXT_BOOT
+from pvefleet.facts.boot.nics import BOOT_NICS, BootNics
+from pvefleet.facts.boot.system import BOOT_HOSTNAME, DKMS, ENCRYPTION_ROOTS, FSTAB, ORDERING_CYCLES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.network import NETWORK, NetworkFiles
-from pvefleet.facts.next_boot import NEXT_BOOT
+from pvefleet.facts.host.network import NETWORK, NetworkFiles
+from pvefleet.facts.host.packages import UPGRADE
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.packages import UPGRADE
 from pvefleet.facts.section import Section
 
 READS: frozenset[Section] = frozenset(

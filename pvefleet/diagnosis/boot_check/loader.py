@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pvefleet.core.advice import Fix, manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
-from pvefleet.facts.boot_files import INITRD, KERNEL, BootFiles, BootMenu
-from pvefleet.facts.next_boot import NextBoot
+from pvefleet.facts.boot.files import INITRD, KERNEL, BootFiles, BootMenu
+from pvefleet.facts.boot.next_boot import NextBoot
 from pvefleet.findings.boot import BOOT_SPACE_LOW, KERNEL_INCOMPLETE, LOADER_BROKEN, LOADER_OUT_OF_SYNC
 
 _GRUB_BYTES = 8 << 20

@@ -10,8 +10,8 @@ from parsers.ip_addr import Interface
 from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
-from pvefleet.facts.boot_nics import BootNics
-from pvefleet.facts.network import CONFIG_FILE, PENDING_FILE, NetworkConfig, NetworkFiles, by_any_name
+from pvefleet.facts.boot.nics import BootNics
+from pvefleet.facts.host.network import CONFIG_FILE, PENDING_FILE, NetworkConfig, NetworkFiles, by_any_name
 from pvefleet.findings.boot import NETWORK_LOST, NETWORK_RISK, NIC_NAMES_NOT_PINNED
 
 _SDN_FILE = f"{CONFIG_FILE}.d/sdn"

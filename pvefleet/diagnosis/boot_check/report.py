@@ -7,21 +7,21 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.unread_sources import timeout_findings
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.boot_check import checks, system
 from pvefleet.diagnosis.boot_check.checks import CheckOutcome
-from pvefleet.facts.boot_files import BOOT_FILES
+from pvefleet.facts.boot.files import BOOT_FILES
+from pvefleet.facts.boot.next_boot import NEXT_BOOT
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.next_boot import NEXT_BOOT
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.host.packages import UPGRADE
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.packages import UPGRADE
 from pvefleet.findings.output import SOURCE_UNREAD
 from pvefleet.guests.inventory import guest_inventory
 

@@ -9,7 +9,7 @@ from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
-from pvefleet.facts.boot_system import BootHostname, DkmsModule, EncryptionRoot, FstabEntry, OrderingCycle
+from pvefleet.facts.boot.system import BootHostname, DkmsModule, EncryptionRoot, FstabEntry, OrderingCycle
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings import boot as kinds
 from pvefleet.guests.inventory import guest_inventory

@@ -9,10 +9,10 @@ from pvefleet.core.formatting import size
 from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk, node_storages, on_mount, on_storage
 from pvefleet.diagnosis.host_health.thin_pools import storages_with_thin_pool_finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.mounts import MOUNTS, mount_of
-from pvefleet.facts.usage import ROOT_DISK, STATISTICS, Usage
+from pvefleet.facts.host.usage import ROOT_DISK, STATISTICS, Usage
+from pvefleet.facts.storage.mounts import MOUNTS, mount_of
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.guests.storages import uses_volume_chain
 
 FULL_SHARE = 0.95

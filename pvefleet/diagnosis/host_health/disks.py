@@ -12,10 +12,10 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.diagnosis.host_health import guests_at_risk
 from pvefleet.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
 from pvefleet.diagnosis.host_health.raid_arrays import faulty_md_arrays
-from pvefleet.facts.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.disks import DISKS, Disk, Smart
-from pvefleet.facts.zfs_pools import DEGRADED, POOL_STATES
+from pvefleet.facts.storage.block_devices import BLOCK_DEVICES, BlockDevice
+from pvefleet.facts.storage.disks import DISKS, Disk, Smart
+from pvefleet.facts.storage.zfs_pools import DEGRADED, POOL_STATES
 from pvefleet.findings.disks import (
     DISK_FAILING,
     DISK_OFFLINE,

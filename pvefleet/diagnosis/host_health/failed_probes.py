@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from pvefleet.cluster.overload import is_unread_due_to_load
+from pvefleet.cluster.nodes.overload import is_unread_due_to_load
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen

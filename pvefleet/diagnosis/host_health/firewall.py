@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.address_ranges import Addresses, all_addresses_like
-from pvefleet.cluster.corosync_firewall import LinkFilter, link_filters
-from pvefleet.cluster.firewall_rules import WEB_PORT, Access, RuleSet, Traffic
-from pvefleet.cluster.isolation import isolated_nodes
-from pvefleet.cluster.node_network import NodeNetwork, node_network, running_guests
+from pvefleet.cluster.network.address_ranges import Addresses, all_addresses_like
+from pvefleet.cluster.network.corosync_firewall import LinkFilter, link_filters
+from pvefleet.cluster.network.firewall_rules import WEB_PORT, Access, RuleSet, Traffic
+from pvefleet.cluster.network.interfaces import NodeNetwork, node_network, running_guests
+from pvefleet.cluster.network.isolation import isolated_nodes
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.firewall import FIREWALL, Firewall
+from pvefleet.facts.host.firewall import FIREWALL, Firewall
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.network import (
     CUT_OFF_BY_FIREWALL,

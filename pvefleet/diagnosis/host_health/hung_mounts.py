@@ -19,12 +19,12 @@ from pvefleet.diagnosis.host_health.guests_at_risk import (
     storage_path,
 )
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.mounts import MOUNTS, Mount
+from pvefleet.facts.guests.room import STORAGE_STATES
+from pvefleet.facts.host.usage import STATISTICS
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.room import STORAGE_STATES
-from pvefleet.facts.usage import STATISTICS
+from pvefleet.facts.storage.mounts import MOUNTS, Mount
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 
 _MISSED_UPDATES_SECONDS = 30
 """pvestatd queries all storages every 10 s, and publishes nothing while one of them blocks."""

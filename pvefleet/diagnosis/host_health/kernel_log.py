@@ -12,14 +12,14 @@ from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, r
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
 from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk, guest_label, on_block_device, running_guests
-from pvefleet.facts.block_devices import BLOCK_DEVICES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.kernel_log import KERNEL_LOG, MAX_MESSAGES, MAX_REPEATS, KernelEvent
-from pvefleet.facts.kernel_messages import Fault
-from pvefleet.facts.network import NETWORK
+from pvefleet.facts.host.kernel_log import KERNEL_LOG, MAX_MESSAGES, MAX_REPEATS, KernelEvent
+from pvefleet.facts.host.kernel_messages import Fault
+from pvefleet.facts.host.network import NETWORK
+from pvefleet.facts.storage.block_devices import BLOCK_DEVICES
 from pvefleet.findings import kernel
 from pvefleet.findings.kind import Kind, PlaceholderValue
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 
 Events = Sequence[KernelEvent]
 """Newest first."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pvefleet.cluster.isolation import isolated_nodes
-from pvefleet.cluster.node_health import unread_source_findings
-from pvefleet.cluster.node_network import NodeNetwork, PortFault, PortState, node_network, running_guests
+from pvefleet.cluster.network.interfaces import NodeNetwork, PortFault, PortState, node_network, running_guests
+from pvefleet.cluster.network.isolation import isolated_nodes
+from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.network import NETWORK, PENDING_FILE, NetworkConfig
+from pvefleet.facts.host.network import NETWORK, PENDING_FILE, NetworkConfig
 from pvefleet.findings.network import (
     INTERFACE_NOT_WORKING,
     NETWORK_CHANGE_PENDING,
@@ -19,7 +19,7 @@ from pvefleet.findings.network import (
     PORT_NOT_WORKING,
 )
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.replication_coverage import split_properties
+from pvefleet.guests.replicas.coverage import split_properties
 
 
 def network_findings(facts: ClusterFacts) -> Iterator[Finding]:

@@ -10,7 +10,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
 from pvefleet.diagnosis.host_health.guests_at_risk import guest_label, on_block_device, running_guests
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.pressure import HIGH_IO_PERCENT, PRESSURE, DiskLoad, Pressure, Stalled
+from pvefleet.facts.host.pressure import HIGH_IO_PERCENT, PRESSURE, DiskLoad, Pressure, Stalled
 from pvefleet.findings.kernel import CONTAINER_MEMORY_PRESSURE, IO_PRESSURE, MEMORY_PRESSURE
 
 _HIGH_MEMORY_PERCENT = 10

@@ -9,8 +9,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.diagnosis.host_health import guests_at_risk
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.device_mapper import MAPPED_DEVICES
-from pvefleet.facts.raid_arrays import ACTIVE, INACTIVE, RAID_ARRAYS, RaidArray
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
+from pvefleet.facts.storage.raid_arrays import ACTIVE, INACTIVE, RAID_ARRAYS, RaidArray
 from pvefleet.findings.disks import RAID_DEGRADED, RAID_FAILED
 from pvefleet.findings.kind import Kind
 

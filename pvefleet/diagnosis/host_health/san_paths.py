@@ -11,7 +11,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.diagnosis.host_health import guests_at_risk
 from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES, IscsiSession, MultipathDevice
+from pvefleet.facts.storage.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES, IscsiSession, MultipathDevice
 from pvefleet.findings.disks import ALL_PATHS_LOST, ISCSI_SESSION_DOWN, PATH_LOST
 
 

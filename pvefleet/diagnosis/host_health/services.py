@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.cluster.overload import overload_findings
+from pvefleet.cluster.nodes.overload import overload_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
 from pvefleet.diagnosis.host_health.hung_mounts import has_blocked_storage, hung_storages, suspected_storages
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.services import STOPPED_DAEMONS, UNIT_JOURNALS
-from pvefleet.facts.usage import STATISTICS
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.host.services import STOPPED_DAEMONS, UNIT_JOURNALS
+from pvefleet.facts.host.usage import STATISTICS
 from pvefleet.findings.health import SERVICE_DOWN, STATUS_DAEMON_STALLED
 
 _BOOT_SECONDS = 300

@@ -10,7 +10,7 @@ from pvefleet.core.formatting import span
 from pvefleet.diagnosis.host_health.guests_at_risk import guest_label
 from pvefleet.diagnosis.host_health.hung_mounts import has_blocked_storage
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.silent_tasks import SILENT_TASKS, SilentTask
+from pvefleet.facts.pve.silent_tasks import SILENT_TASKS, SilentTask
 from pvefleet.findings.kernel import TASK_STALLED
 
 _IDLE_SECONDS, _BLOCKED_SECONDS = 1800, 300

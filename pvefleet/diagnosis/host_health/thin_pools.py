@@ -8,8 +8,8 @@ from dataclasses import replace
 from pvefleet.core.finding import Finding
 from pvefleet.diagnosis.host_health import guests_at_risk
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.device_mapper import MAPPED_DEVICES, POOLS_OF_PAUSED_VMS, ThinPool
-from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, POOLS_OF_PAUSED_VMS, ThinPool
 from pvefleet.findings.disks import THIN_POOL_FAILED, THIN_POOL_FULL, THIN_POOL_NEARLY_FULL
 from pvefleet.findings.guests import VM_PAUSED_BY_IO_ERROR
 from pvefleet.findings.kind import Kind

@@ -11,14 +11,8 @@ from pvefleet.diagnosis.host_health import guests_at_risk
 from pvefleet.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.zfs_pools import DEGRADED, ONLINE, POOL_ERRORS, POOL_STATES, PoolDevice, PoolStatus
-from pvefleet.findings.disks import (
-    POOL_DATA_ERRORS,
-    POOL_DEGRADED,
-    POOL_DEVICE_ERRORS,
-    POOL_STOPPED,
-    POOL_UNRESPONSIVE,
-)
+from pvefleet.facts.storage.zfs_pools import DEGRADED, ONLINE, POOL_ERRORS, POOL_STATES, PoolDevice, PoolStatus
+from pvefleet.findings.disks import POOL_DATA_ERRORS, POOL_DEGRADED, POOL_DEVICE_ERRORS, POOL_STOPPED, POOL_UNRESPONSIVE
 
 _USABLE = frozenset({ONLINE, "AVAIL", "INUSE"})
 _RESILVER_FIX = (

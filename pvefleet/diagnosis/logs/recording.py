@@ -15,8 +15,8 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.fingerprint import majority_fingerprint
 from pvefleet.core.node import MAX_OUTPUT_BYTES, Outcome
 from pvefleet.diagnosis.logs.journals import LogAnswer, LogPoll, LogQuery
-from pvefleet.facts import file_limits as limits
-from pvefleet.facts.recording import create_directory, error_frame, error_from_frame, write_file
+from pvefleet.facts.replay import file_limits as limits
+from pvefleet.facts.replay.recording import create_directory, error_frame, error_from_frame, write_file
 
 _FORMAT = 1
 _FRAME = "logs.json"

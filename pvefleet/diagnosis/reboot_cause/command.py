@@ -28,7 +28,7 @@ from pvefleet.diagnosis.reboot_cause.report import Event, NodeState, Origin, Reb
 from pvefleet.diagnosis.reboot_cause.summary import Investigation, build_report, node_state
 from pvefleet.diagnosis.reboot_cause.verdict import Recorders
 from pvefleet.evidence.bmc import bmc_of
-from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster import NodeReading, facts_script, read_node
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind

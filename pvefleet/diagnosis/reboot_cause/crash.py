@@ -12,7 +12,7 @@ from pvefleet.diagnosis.reboot_cause.bmc_events import Condition, asserted, with
 from pvefleet.diagnosis.reboot_cause.outage import Outage, matching
 from pvefleet.diagnosis.reboot_cause.report import Advice, Cause, Event, Verdict
 from pvefleet.diagnosis.reboot_cause.shutdown import UPS_PROGRAMS
-from pvefleet.facts.kernel_messages import Fault, KernelFault, classify
+from pvefleet.facts.host.kernel_messages import Fault, KernelFault, classify
 
 STORAGE_FAULTS = (Fault.IO_ERROR, Fault.FILESYSTEM_ERROR, Fault.POOL_SUSPENDED)
 _LAST_SECONDS = 60

@@ -15,7 +15,7 @@ from pvefleet.diagnosis.reboot_cause.crash import STORAGE_FAULTS, kernel_faults
 from pvefleet.diagnosis.reboot_cause.outage import Outage, matching
 from pvefleet.diagnosis.reboot_cause.report import Advice, Cause, Event, Verdict
 from pvefleet.diagnosis.reboot_cause.shutdown import shutdown_start
-from pvefleet.facts.kernel_messages import Fault
+from pvefleet.facts.host.kernel_messages import Fault
 
 _MUX_STATES = "watchdog (is about to expire|expired|was updated)|did not stop watchdog|exit watchdog-mux with active"
 _RESET_SECONDS = 40

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import listed
 from pvefleet.diagnosis.reboot_cause.report import Event, MissingGuest, Origin
-from pvefleet.facts.black_box import RunningGuests
-from pvefleet.facts.boot_records import BOOT_RECORDS
+from pvefleet.facts.agent.black_box import RunningGuests
+from pvefleet.facts.agent.boot_records import BOOT_RECORDS
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.guest_power.was_running import choose_guests
 from pvefleet.guests.inventory import guest_inventory

@@ -16,9 +16,9 @@ from typing import Any
 from pvefleet.core.bmc import BmcEvent, BmcLog, Power
 from pvefleet.core.errors import UsageError
 from pvefleet.core.node import Outcome
-from pvefleet.facts import file_limits, recording
 from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.replay import file_limits, recording
 
 _FORMAT = 1
 _FRAME = "why.json"

@@ -14,7 +14,7 @@ from parsers.errors import ParseError
 from pvefleet.core.bmc import BmcLog
 from pvefleet.core.ipmi_sel import LIST_EVENTS, READ_CLOCK, parse_sel
 from pvefleet.diagnosis.reboot_cause.report import Event, Origin
-from pvefleet.facts.kernel_messages import KEYWORDS
+from pvefleet.facts.host.kernel_messages import KEYWORDS
 from pvefleet.facts.sources import Source, read_once
 
 SIGNIFICANT = (

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.unreplicated import protection_fix
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import ExitCode

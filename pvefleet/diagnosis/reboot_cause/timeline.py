@@ -9,7 +9,7 @@ from dataclasses import replace
 from pvefleet.diagnosis.reboot_cause.outage import Outage
 from pvefleet.diagnosis.reboot_cause.report import Cause, Event, Verdict
 from pvefleet.diagnosis.reboot_cause.sources import SIGNIFICANT
-from pvefleet.facts.kernel_messages import classify
+from pvefleet.facts.host.kernel_messages import classify
 
 _LAST_LINES, _LAST_LINES_OF_SHUTDOWN = 6, 2
 _MAX_PER_ORIGIN = 20

@@ -12,7 +12,7 @@ from pvefleet.diagnosis.reboot_cause import crash, fence, shutdown
 from pvefleet.diagnosis.reboot_cause.bmc_events import Condition
 from pvefleet.diagnosis.reboot_cause.outage import Outage, matching
 from pvefleet.diagnosis.reboot_cause.report import Advice, Cause, Event, Verdict
-from pvefleet.facts.kernel_messages import Fault
+from pvefleet.facts.host.kernel_messages import Fault
 
 _RULES = (
     crash.recorded_panic,

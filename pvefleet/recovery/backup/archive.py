@@ -14,7 +14,7 @@ from typing import Any
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.fingerprint import read_fingerprint
-from pvefleet.facts import file_limits as limits
+from pvefleet.facts.replay import file_limits as limits
 from pvefleet.recovery.backup.contents import DATABASE, PEERS, PVE, Backup, BackupFile, HostFiles, is_secret
 
 GZIP_MAGIC = b"\x1f\x8b\x08"

@@ -17,7 +17,7 @@ from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.backup_on_node import FOLDER, REQUESTED
 from pvefleet.engine.backups import backup_program
-from pvefleet.facts.backup_keys import EXPORTED_KEYS
+from pvefleet.facts.backup.keys import EXPORTED_KEYS
 from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.paths import project_root

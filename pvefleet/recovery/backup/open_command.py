@@ -11,7 +11,7 @@ from pathlib import Path
 
 from pvefleet.core.advice import hint_steps
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.facts import file_limits as limits
+from pvefleet.facts.replay import file_limits as limits
 from pvefleet.fleet.environment import expand_path
 from pvefleet.recovery.backup.archive import GZIP_MAGIC, MANIFEST, DamagedBackup, Entries, read_archive, verify
 from pvefleet.recovery.backup.contents import Backup, BackupFile

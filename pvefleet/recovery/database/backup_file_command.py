@@ -6,8 +6,8 @@ from functools import cache
 
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.database_check import DatabaseBackup, DatabaseCopy, copy_from
-from pvefleet.facts.database_check_program import DatabaseFiles, check_files, describe_tree
+from pvefleet.facts.database.check import DatabaseBackup, DatabaseCopy, copy_from
+from pvefleet.facts.database.check_program import DatabaseFiles, check_files, describe_tree
 from pvefleet.recovery.backup.contents import Backup
 from pvefleet.recovery.backup.open_command import open_backup, passphrase_source
 

@@ -11,8 +11,8 @@ from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
-from pvefleet.facts.database_tree_program import guest_owners
+from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
+from pvefleet.facts.database.tree_program import guest_owners
 from pvefleet.findings import database as kinds
 from pvefleet.recovery.database import sources
 from pvefleet.recovery.database.sources import BackupFit, RatedBackup

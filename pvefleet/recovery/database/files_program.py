@@ -8,9 +8,9 @@ from contextlib import closing
 from itertools import count
 from pathlib import Path
 
-from pvefleet.facts.database_check_program import DatabaseFiles
-from pvefleet.facts.database_rows_program import DIRECTORY_TYPE, FILE_TYPE, Row
-from pvefleet.facts.database_tree_program import Tree
+from pvefleet.facts.database.check_program import DatabaseFiles
+from pvefleet.facts.database.rows_program import DIRECTORY_TYPE, FILE_TYPE, Row
+from pvefleet.facts.database.tree_program import Tree
 from pvefleet.node_runtime.durable_files import replace_file, sync_path
 
 _SCHEMA = """\

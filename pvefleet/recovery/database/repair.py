@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import detached_tasks
-from pvefleet.cluster.run import Details
+from pvefleet.cluster.runs import detached_tasks
+from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
@@ -22,13 +22,13 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Command, Confirmation, Lane, NothingToDo, Procedure, Secrets, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseCopy
-from pvefleet.facts.database_check_program import REPAIRS
-from pvefleet.facts.database_tree_program import replacement_version
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseCopy
+from pvefleet.facts.database.check_program import REPAIRS
+from pvefleet.facts.database.tree_program import replacement_version
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
 from pvefleet.node_runtime.programs import python_program
 from pvefleet.recovery.database import sources, swap_program

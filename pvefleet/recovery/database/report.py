@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.unread_sources import timeout_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseDefect
+from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseDefect
 from pvefleet.findings.database import DATABASE_DAMAGED, DATABASE_STOPS_PMXCFS
 from pvefleet.recovery.database import sources
 from pvefleet.recovery.database.sources import BackupFit, RatedBackup

@@ -9,8 +9,8 @@ from enum import StrEnum
 
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
-from pvefleet.facts.database_tree_program import guest_owners
+from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
+from pvefleet.facts.database.tree_program import guest_owners
 from pvefleet.facts.observation import ProblemKind
 
 

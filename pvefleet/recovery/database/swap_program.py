@@ -21,7 +21,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from pvefleet.facts.database_check_program import (
+from pvefleet.facts.database.check_program import (
     DATABASE_FILE,
     HOST_COROSYNC_CONF,
     PLACEHOLDER,
@@ -32,8 +32,8 @@ from pvefleet.facts.database_check_program import (
     read_backup,
     read_files,
 )
-from pvefleet.facts.database_rows_program import FILE_TYPE, Row
-from pvefleet.facts.database_tree_program import GUEST_CONFIG, Tree, numbered_rows, replacement_version
+from pvefleet.facts.database.rows_program import FILE_TYPE, Row
+from pvefleet.facts.database.tree_program import GUEST_CONFIG, Tree, numbered_rows, replacement_version
 from pvefleet.recovery.database.files_program import (
     contents_of,
     database_content,

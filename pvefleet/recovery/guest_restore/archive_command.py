@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from pvefleet.core.node import Node
-from pvefleet.facts.archive_configs import ArchiveConfig, archive_configs_source, parse_archive_configs
-from pvefleet.facts.backups import RestorePoint
+from pvefleet.facts.backup.archive_configs import ArchiveConfig, archive_configs_source, parse_archive_configs
+from pvefleet.facts.backup.backups import RestorePoint
 from pvefleet.facts.cluster import NodeReading, facts_script, read_node
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.sources import Answers

@@ -8,20 +8,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from pvefleet.cluster import detached_tasks
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.expected_votes import offline_nodes
 from pvefleet.cluster.membership import in_no_cluster, membership
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.quorum.expected_votes import offline_nodes
+from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.failure_reason import is_archive_damage
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power.checks import can_start_guests
-from pvefleet.guests import gates
-from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.guests.unreplicated_data import pool_of
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.unreplicated import pool_of
+from pvefleet.guests.steps import gates
 from pvefleet.recovery.guest_restore.archive_check import DAMAGED
 from pvefleet.recovery.guest_restore.premise import OldVolume, RestoredGuest
 from pvefleet.recovery.guest_restore.progress import describe_progress

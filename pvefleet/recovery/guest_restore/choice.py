@@ -12,12 +12,12 @@ from parsers.guest_conf import GuestConf, Options
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.archive_configs import ArchiveConfig, ArchiveDisk
-from pvefleet.facts.backup_jobs import BACKUP_JOBS
-from pvefleet.facts.backups import RESTORE_POINTS, KeyState, RestorePoint, Verification
+from pvefleet.facts.backup.archive_configs import ArchiveConfig, ArchiveDisk
+from pvefleet.facts.backup.backups import RESTORE_POINTS, KeyState, RestorePoint, Verification
+from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.guest_restore import (
     BACKUP_STORAGE_UNLISTED,
@@ -27,10 +27,10 @@ from pvefleet.findings.guest_restore import (
     NODE_BACKUPS_UNLISTED,
 )
 from pvefleet.findings.restore_points import SECOND_STORAGE_FIX
-from pvefleet.guests import hold
-from pvefleet.guests.backups import job_coverage
+from pvefleet.guests.backup import hold
+from pvefleet.guests.backup.backups import job_coverage
+from pvefleet.guests.backup.restore_points import restore_points
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.restore_points import restore_points
 from pvefleet.recovery.guest_restore.options import RestoreOptions, format_time
 
 READS = frozenset({GUESTS, GUEST_CONFIGS, BACKUP_JOBS, RESTORE_POINTS}) | hold.READS

@@ -12,7 +12,7 @@ from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.other_site import unknown_site_finding
+from pvefleet.guests.backup.other_site import unknown_site_finding
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.recovery.guest_restore import earlier_takeovers
 from pvefleet.recovery.guest_restore.archive_command import read_archive_configs

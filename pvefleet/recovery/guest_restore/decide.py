@@ -6,22 +6,22 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts import takeovers
-from pvefleet.facts.archive_configs import ArchiveDisk, DiskContent
+from pvefleet.facts.backup import takeovers
+from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
-from pvefleet.guests import hold, other_site
+from pvefleet.guests.backup import hold, other_site
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import Needs, needs_from_config
-from pvefleet.guests.replication_coverage import REPLICABLE, is_shared
+from pvefleet.guests.replicas.coverage import REPLICABLE, is_shared
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.guests.selector import named_vmids, parse
-from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.startup import start_rank
 from pvefleet.guests.storages import storages_of
 from pvefleet.recovery.guest_restore import checks, earlier_takeovers, originals, takeover

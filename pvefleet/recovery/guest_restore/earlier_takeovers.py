@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from pvefleet.core.inventory import Standby
+from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.takeovers import TAKEOVERS, Takeover
-from pvefleet.guests import hold, other_site
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.guests.backup import hold, other_site
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.recovery.guest_restore import checks

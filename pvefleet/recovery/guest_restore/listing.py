@@ -12,8 +12,8 @@ from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.advice import native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, named, selector_for
-from pvefleet.facts.archive_configs import ArchiveConfig
-from pvefleet.facts.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
+from pvefleet.facts.backup.archive_configs import ArchiveConfig
+from pvefleet.facts.backup.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.output import SOURCE_NOT_RECORDED
 from pvefleet.findings.restore_points import (
@@ -23,10 +23,10 @@ from pvefleet.findings.restore_points import (
     NEWEST_BACKUP_CORRUPT,
     SECOND_STORAGE_FIX,
 )
+from pvefleet.guests.backup.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.guests.findings import has_unparsable_output, reading_findings, uncertain_match_findings
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope, tags_of
-from pvefleet.guests.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.guests.selector import Candidate, Selection, Selector, SelectorError, TermKind, select
 from pvefleet.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from pvefleet.facts.backups import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
+from pvefleet.facts.backup.backups import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.guests.backup.restore_points import has_unlisted_server
 from pvefleet.guests.list_command import sections_for
-from pvefleet.guests.restore_points import has_unlisted_server
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.recovery.guest_restore.archive_command import read_archive_configs
 from pvefleet.recovery.guest_restore.listing import backup_list, points_to_identify

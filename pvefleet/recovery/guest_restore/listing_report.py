@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.facts.backups import KeyState, Verification
+from pvefleet.facts.backup.backups import KeyState, Verification
 
 
 @dataclass(frozen=True, slots=True)

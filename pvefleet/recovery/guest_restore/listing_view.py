@@ -8,7 +8,7 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.formatting import compact_size, count, named, span
-from pvefleet.facts.backups import KeyState, Verification
+from pvefleet.facts.backup.backups import KeyState, Verification
 from pvefleet.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
 from pvefleet.views.heading import print_report_findings, read_text
 from pvefleet.views.local_time import local_time

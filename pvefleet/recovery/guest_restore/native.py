@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.guests.guest_lanes import PROGRAMS
+from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.placement import target_storage
 

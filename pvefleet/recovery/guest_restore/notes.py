@@ -7,19 +7,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
 
-from pvefleet.cluster.detached_tasks import task_on
+from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.state_machine import Phase
-from pvefleet.facts.archive_configs import DiskContent
+from pvefleet.facts.backup.archive_configs import DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.guests.gates import format_vmids
-from pvefleet.guests.guest_lanes import PROGRAMS
-from pvefleet.guests.hold import KEEP_HA
-from pvefleet.guests.other_site import site_held_for
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.guests.backup.hold import KEEP_HA
+from pvefleet.guests.backup.other_site import site_held_for
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.recovery.guest_restore.checks import has_damaged_archive
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.decide import Decision, lacking_disk_note

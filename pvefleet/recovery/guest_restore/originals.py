@@ -10,16 +10,16 @@ from itertools import count
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.expected_votes import are_confirmed_down
 from pvefleet.cluster.guest_identity import guest_uid
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
-from pvefleet.facts.archive_configs import DiskContent
-from pvefleet.facts.backup_jobs import BACKUP_JOBS
+from pvefleet.facts.backup.archive_configs import DiskContent
+from pvefleet.facts.backup.jobs import BACKUP_JOBS
+from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.node_restore import HELD_VOLUMES
 from pvefleet.findings.guest_restore import (
     BACKUP_JOB_PAUSED,
     BACKUP_OF_OTHER_GUEST,
@@ -28,12 +28,9 @@ from pvefleet.findings.guest_restore import (
     REPLICA_IS_NEWER,
     VOLUME_IS_REPLICA,
 )
-from pvefleet.guests import hold
-from pvefleet.guests.gates import format_vmids
-from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.backup import hold
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.replicas import latest_common_snapshot
-from pvefleet.guests.replication_coverage import (
+from pvefleet.guests.replicas.coverage import (
     REPLICABLE,
     dataset_of,
     disk_volumes,
@@ -41,9 +38,12 @@ from pvefleet.guests.replication_coverage import (
     is_volume,
     split_properties,
 )
-from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.guests.unavailable_pools import POOL_IS_LOST, UnavailablePool
-from pvefleet.guests.unreplicated_data import pool_of, unavailable_for_guest
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.state import latest_common_snapshot
+from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
+from pvefleet.guests.replicas.unreplicated import pool_of, unavailable_for_guest
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.recovery.guest_restore import checks
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.premise import OldVolume

@@ -14,18 +14,18 @@ from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
 from pvefleet.evidence.last_write import LastWriteBounds
-from pvefleet.facts.archive_configs import ArchiveDisk, DiskContent
+from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.separate_storages import UNRESPONSIVE
+from pvefleet.facts.storage.separate_storages import UNRESPONSIVE
 from pvefleet.failover.placement import PlacementTerms, place_guests
 from pvefleet.findings.guest_restore import NO_TARGET, TARGET_STORAGE_FULL, THIN_STORAGE_MAY_FILL
-from pvefleet.guests.fit import Need
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.needs import Needs, needs_from_config
-from pvefleet.guests.node_fit import can_start
-from pvefleet.guests.replication_coverage import FALSE_VALUES, is_shared
+from pvefleet.guests.placement.fit import Need
+from pvefleet.guests.placement.node_fit import can_start
+from pvefleet.guests.placement.target_node import target_node
+from pvefleet.guests.replicas.coverage import FALSE_VALUES, is_shared
 from pvefleet.guests.storages import storages_of
-from pvefleet.guests.target_node import target_node
 from pvefleet.recovery.guest_restore.checks import writable_nodes
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 

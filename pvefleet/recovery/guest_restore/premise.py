@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.guest_marks import TYPE_LABELS
-from pvefleet.guests.hold import HeldFor
-from pvefleet.guests.other_site import SiteLink
+from pvefleet.guests.backup.hold import HeldFor
+from pvefleet.guests.backup.other_site import SiteLink
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.ha.rule_request import sid_of
 
 
@@ -51,7 +51,7 @@ class RestoredGuest:
         shared: the shared storages that receive disks.
         needs_hold: the guest is not completely held yet, and has settings that a hold disables.
         was_held: the guest is held already, at least in part.
-        keep_held: what the release leaves out, as for :func:`pvefleet.guests.hold.release_step`.
+        keep_held: what the release leaves out, as for :func:`pvefleet.guests.backup.hold.release_step`.
         released_jobs: the replication jobs that the release may enable.
         enables_ha: the guest is started although its HA resource is stopped or disabled, so that state changes.
         order, pause: the guest's startup order, and the seconds to wait after its start.

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
-from pvefleet.cluster.run import Details
+from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.core.advice import NextStep
 from pvefleet.core.errors import Refused
@@ -16,28 +16,29 @@ from pvefleet.core.formatting import listed, named, span
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.facts.backup_jobs import BACKUP_JOBS
+from pvefleet.facts.backup.jobs import BACKUP_JOBS
+from pvefleet.facts.backup.node_restore import HELD_VOLUMES
+from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.node_restore import HELD_VOLUMES
-from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.guests.vmid_rules import VMID_RULES
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import OtherCluster, Reads
-from pvefleet.facts.separate_storages import SEPARATE_STORAGES
-from pvefleet.facts.takeovers import TAKEOVERS
-from pvefleet.facts.vmid_rules import VMID_RULES
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings import guest_restore
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_CHECKED, THIN_STORAGE_MAY_FILL
 from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
-from pvefleet.guests import gates, hold
+from pvefleet.guests.backup import hold
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.pending_imports import stale_import_findings
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.steps import gates
+from pvefleet.guests.steps.pending_imports import stale_import_findings
 from pvefleet.recovery.guest_restore import notes, steps
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.decide import Decision, decide_restore, restore_row

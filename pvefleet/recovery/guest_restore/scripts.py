@@ -8,10 +8,10 @@ from dataclasses import dataclass
 
 from pvefleet.engine.attempts import RECORD_FUNCTION
 from pvefleet.engine.procedure import REFUSED, Command, Queued
-from pvefleet.facts.archive_configs import DiskContent
-from pvefleet.facts.detached import FOLDER
+from pvefleet.facts.backup.archive_configs import DiskContent
+from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES
-from pvefleet.guests.guest_lanes import BEGIN_SECONDS
+from pvefleet.guests.steps.guest_lanes import BEGIN_SECONDS
 from pvefleet.node_runtime.scripts import shell_script
 from pvefleet.recovery.guest_restore import progress
 from pvefleet.recovery.guest_restore.archive_check import DAMAGED, check_command

@@ -11,15 +11,15 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.backups import RESTORE_POINTS
+from pvefleet.facts.backup.backups import RESTORE_POINTS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guest_restore import DELETED_GUESTS_SKIPPED
 from pvefleet.findings.standby import SOURCE_BACKUPS_MISSING, SOURCE_GUESTS_UNKNOWN
-from pvefleet.guests import hold
+from pvefleet.guests.backup import hold
+from pvefleet.guests.backup.other_site import SiteGuests, link_of
+from pvefleet.guests.backup.restore_points import restore_points
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
-from pvefleet.guests.other_site import SiteGuests, link_of
-from pvefleet.guests.restore_points import restore_points
 from pvefleet.guests.selector import Candidate, SelectorScope, TermKind, parse, select
 from pvefleet.recovery.guest_restore.choice import points_of
 from pvefleet.recovery.guest_restore.options import RestoreOptions

@@ -7,29 +7,30 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pvefleet.cluster import detached_tasks
-from pvefleet.cluster.expected_votes import are_confirmed_down
+from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
+from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, is_blocked
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Lane, Queued, Step, Use
 from pvefleet.engine.targets import Access, Target
+from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import OtherCluster, Reads
-from pvefleet.facts.takeovers import TAKEOVERS
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import start_steps as failover_start
 from pvefleet.failover.takeover_checks import is_down_or_rejoined
 from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.guest_power.checks import can_start_guests
-from pvefleet.guests import gates, guest_lanes, guest_state, hold, other_site, pending_imports, start_stop
-from pvefleet.guests.guest_marks import is_not_locked_by_task
-from pvefleet.guests.replica_fit import REPLICA_READS, reenabling_loses_no_data
+from pvefleet.guests.backup import hold, other_site
+from pvefleet.guests.placement.replica_fit import REPLICA_READS, reenabling_loses_no_data
 from pvefleet.guests.startup import Position, start_waves
+from pvefleet.guests.steps import gates, guest_lanes, guest_state, pending_imports, start_stop
+from pvefleet.guests.steps.guest_marks import is_not_locked_by_task
 from pvefleet.recovery.guest_restore import checks, takeover
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, format_time

@@ -15,15 +15,15 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
 from pvefleet.engine.procedure import Command
-from pvefleet.facts.archive_configs import ArchiveDisk
+from pvefleet.facts.backup.archive_configs import ArchiveDisk
+from pvefleet.facts.backup.takeovers import DIRECTORY, Takeover
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.takeovers import DIRECTORY, Takeover
 from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
-from pvefleet.guests import hold, other_site
+from pvefleet.guests.backup import hold, other_site
+from pvefleet.guests.backup.other_site import SiteLink
+from pvefleet.guests.backup.restore_tests import guest_identity
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.other_site import SiteLink
-from pvefleet.guests.restore_tests import guest_identity
-from pvefleet.guests.target_node import target_node
+from pvefleet.guests.placement.target_node import target_node
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.options import RestoreOptions

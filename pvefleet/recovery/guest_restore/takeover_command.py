@@ -12,15 +12,15 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import BRIDGE_NAME, STORAGE_ID, Standby
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts import offline
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.replay import offline
 from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests import other_site
+from pvefleet.guests.backup import other_site
+from pvefleet.guests.backup.other_site import SiteGuests
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.other_site import SiteGuests
 from pvefleet.recovery.guest_restore.choice import ChosenBackup, planning_options
 from pvefleet.recovery.guest_restore.options import RestoreOptions
 from pvefleet.recovery.guest_restore.takeover import mapped_backup, site_link

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster.run import Details
+from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import is_blocked
 from pvefleet.core.advice import NextStep, suggest
 from pvefleet.core.errors import Refused
@@ -16,20 +16,20 @@ from pvefleet.core.formatting import duration, listed, named, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Traits, Use
+from pvefleet.facts.backup.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.restore_tests import RESTORE_TESTS, TrialOutcome, TrialResult
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.guests.vmid_rules import VMID_RULES
 from pvefleet.facts.section import Reads
-from pvefleet.facts.separate_storages import SEPARATE_STORAGES
-from pvefleet.facts.vmid_rules import VMID_RULES
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings import guest_restore, restore_tests
 from pvefleet.findings.catalogue import kind_by_code, kinds_in
-from pvefleet.guests import hold
-from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.backup import hold
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
 from pvefleet.recovery.guest_restore import trial_steps
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.recovery.guest_restore.trial_decide import TrialDecision, TrialRequest, decide_tests

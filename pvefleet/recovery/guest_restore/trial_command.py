@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterator
 
 from pvefleet.core.errors import UsageError
-from pvefleet.facts.backup_jobs import BACKUP_JOBS
+from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.volumes import VOLUMES
+from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.restore_points import restore_points
+from pvefleet.guests.backup.restore_points import restore_points
 from pvefleet.recovery.guest_restore.choice_command import find_backups
 from pvefleet.recovery.guest_restore.options import DEFAULT_PARALLEL, RestoreOptions, Start
 from pvefleet.recovery.guest_restore.trial import RunRestoreTests

@@ -69,7 +69,7 @@ class TrialState:
 
 @dataclass(frozen=True)
 class Host:
-    """The node. *folder*, *records* and *unit* are those of ``facts/restore_tests.py``; *root* is for tests."""
+    """The node. *folder*, *records* and *unit* are those of ``facts/backup/trials.py``; *root* is for tests."""
 
     folder: Path
     records: Path

@@ -6,14 +6,11 @@ import shlex
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.detached_tasks import is_not_running, task_on
+from pvefleet.cluster.runs.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Step
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.detached import UNIT as TASK_UNIT
-from pvefleet.facts.restore_tests import (
+from pvefleet.facts.backup.trials import (
     ACTIVE_RESTORE_TEST,
     FOLDER,
     RECORDS,
@@ -23,6 +20,9 @@ from pvefleet.facts.restore_tests import (
     TrialOutcome,
     TrialResult,
 )
+from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.runs.detached import UNIT as TASK_UNIT
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.node_runtime.programs import python_program
 from pvefleet.node_runtime.scripts import shell_script

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.vmid_rules import VMID_RULES, VmidRules
+from pvefleet.facts.guests.vmid_rules import VMID_RULES, VmidRules
 from pvefleet.findings.guest_restore import VMID_NOT_ALLOWED
 from pvefleet.recovery.guest_restore.checks import cluster_nodes
 

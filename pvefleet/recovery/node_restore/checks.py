@@ -14,7 +14,7 @@ from pvefleet.core.node_name import node_name
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings import node_restore as kinds
 from pvefleet.findings.evidence import SIGN_OF_LIFE
-from pvefleet.guests.gates import format_vmids
+from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.recovery.backup.contents import Backup, describe_secrets
 from pvefleet.recovery.node_restore.network import is_same_hardware, network_files
 from pvefleet.recovery.node_restore.situation import (

@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
 
-from pvefleet.facts.node_restore import ORIGIN
-from pvefleet.guests import hold_program
+from pvefleet.facts.backup.node_restore import ORIGIN
+from pvefleet.guests.backup import hold_program
 from pvefleet.recovery.backup.contents import Backup
 
 _GUEST_CONFIG = re.compile(r"nodes/([^/]+)/(qemu-server|lxc)/([0-9]+)\.conf")

@@ -6,17 +6,17 @@ from collections.abc import Collection, Sequence
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.membership import membership
+from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.held_guests import HELD_GUESTS, HeldGuest
-from pvefleet.facts.node_restore import HELD_VOLUMES
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
+from pvefleet.facts.guests.replica_files import REPLICA_FILES
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.replica_files import REPLICA_FILES
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.zfs import ZFS
-from pvefleet.guests.gates import quorate_nodes
-from pvefleet.guests.replication_coverage import dataset_of, disk_volumes
-from pvefleet.guests.unreplicated_data import Pool, describe_writes, pool_of
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.guests.replicas.coverage import dataset_of, disk_volumes
+from pvefleet.guests.replicas.unreplicated import Pool, describe_writes, pool_of
+from pvefleet.guests.steps.gates import quorate_nodes
 
 HOLDER = "node.restore"
 READS = frozenset({HELD_GUESTS, HELD_VOLUMES, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, REPLICA_FILES})

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from parsers.ip_addr import Interface
-from pvefleet.facts.network import NetworkConfig, by_any_name, read_config
+from pvefleet.facts.host.network import NetworkConfig, by_any_name, read_config
 from pvefleet.recovery.backup.contents import BackupFile, HostFiles
 
 _MAIN_FILE = "etc/network/interfaces"

@@ -11,11 +11,11 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import NodeFacts
-from pvefleet.facts.held_guests import HELD_GUESTS, HeldGuest
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.guests.gates import format_vmids
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.unreplicated_data import pool_of, unavailable_for_guest
+from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.guests.replicas.unreplicated import pool_of, unavailable_for_guest
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.recovery.node_restore import host_files
 from pvefleet.recovery.node_restore.disks import disk_problem, is_releasable
 from pvefleet.recovery.node_restore.premise import RestorePremise, corosync_files

@@ -7,8 +7,8 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from pvefleet.facts.node_restore import ORIGIN
-from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.facts.backup.node_restore import ORIGIN
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.node_runtime.programs import python_program
 from pvefleet.recovery.backup.contents import BackupFile
 from pvefleet.recovery.node_restore import cluster_files, host_files

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from pvefleet.cluster.run import Details
+from pvefleet.cluster.runs.report import Details
 from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
@@ -17,18 +17,18 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, SafetyCritical, Traits
 from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
 from pvefleet.engine.state_machine import Phase
+from pvefleet.facts.backup.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.network import NETWORK
-from pvefleet.facts.node_restore import DIRECTORY, RESTORE_STATE
-from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.host.network import NETWORK
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
 from pvefleet.findings.node_restore import DISKS_NOT_VERIFIED
-from pvefleet.guests.gates import format_vmids
-from pvefleet.guests.pending_imports import blocking_import_findings, imports_into
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.guests.steps.pending_imports import blocking_import_findings, imports_into
 from pvefleet.recovery.node_restore import disks, replication_jobs
 from pvefleet.recovery.node_restore.checks import restore_findings
 from pvefleet.recovery.node_restore.planning import build_premise, guests_to_add, unverified_guests

@@ -11,12 +11,12 @@ from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Lane, Step
 from pvefleet.engine.targets import guests_of_jobs
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
-from pvefleet.facts.zfs import ZFS
-from pvefleet.guests import hold
-from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.guests.unreplicated_data import pool_of, replicated_datasets, target_only_data, unavailable_for_guest
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.guests.backup import hold
+from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.unreplicated import pool_of, replicated_datasets, target_only_data, unavailable_for_guest
 
 COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS, ZFS}
 _TIMEOUT = 30.0

@@ -17,14 +17,14 @@ from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
 from pvefleet.core.program import PROGRAM
+from pvefleet.facts.backup.node_restore import HELD_VOLUMES, RESTORE_STATE, RestoreState
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.network import NETWORK
-from pvefleet.facts.node_restore import HELD_VOLUMES, RESTORE_STATE, RestoreState
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.observation import ProblemKind, observations_in
-from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.recovery.backup.contents import Backup, BackupFile, HostFiles
 from pvefleet.recovery.node_restore.cluster_files import guest_configs
 from pvefleet.recovery.node_restore.network import NetworkPlan, network_files, plan_network

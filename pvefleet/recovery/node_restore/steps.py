@@ -6,24 +6,24 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster import detached_tasks
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Step
+from pvefleet.facts.backup.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.network import NETWORK
-from pvefleet.facts.node_restore import DIRECTORY, RESTORE_STATE
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.host.network import NETWORK
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Login
-from pvefleet.guests import hold
-from pvefleet.guests.gates import format_vmids
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.pending_imports import with_import_gate
+from pvefleet.guests.backup import hold
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.guests.steps.pending_imports import with_import_gate
 from pvefleet.membership.join_checks import login_works
 from pvefleet.recovery.node_restore import disks, replication_jobs
 from pvefleet.recovery.node_restore.checks import has_ssh_responded, membership_signs

@@ -16,8 +16,8 @@ from pvefleet.agent.alerts.outbox import RETRY_IS_DUE, Delivery, Outbox
 from pvefleet.agent.alerts.settings import AlertSettings, Hook, HttpTarget
 from pvefleet.agent.report import AlertTestReport
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.facts.alerts import ALERT_STATUS, ALERTS_DIRECTORY, Channel, NodeAlerts, parse_alert_status
-from pvefleet.facts.black_box import FOLDER
+from pvefleet.facts.agent.alerts import ALERT_STATUS, ALERTS_DIRECTORY, Channel, NodeAlerts, parse_alert_status
+from pvefleet.facts.agent.black_box import FOLDER
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.alert_receiver import CANARY, Receiver, local_receiver
 from tests.support.waiting import HANG_TIMEOUT_SECONDS

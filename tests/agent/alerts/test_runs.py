@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from pvefleet.agent.alerts.run_silence import AnnouncementCopy
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import expected_findings, planning, runs
 from pvefleet.engine.announcement import Announced, Announcement, read_announcement

@@ -16,7 +16,7 @@ import pytest
 
 from pvefleet.app import runs
 from pvefleet.app.change import ChangeOptions, run_context_for
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.cluster_power.cluster_command import release_overridden_lock
 from pvefleet.cluster_power.emergency import command, hand_over_command
 from pvefleet.cluster_power.emergency.bundle import bundle_for

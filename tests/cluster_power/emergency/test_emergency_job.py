@@ -16,7 +16,7 @@ from pvefleet.cluster_power.emergency.record import FORMAT, GuestOutcome, NewerF
 from pvefleet.cluster_power.emergency.restore import as_shutdown_premise
 from pvefleet.engine import guard
 from pvefleet.engine.journal import read_entries, run_state
-from pvefleet.facts.ceph import NOOUT_KEY
+from pvefleet.facts.storage.ceph import NOOUT_KEY
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from tests.support.emergency_nodes import RUN, FakeGuest, Site
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.expected_votes.procedure import Premise, RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.engine import journal_copies, planning, runs

@@ -11,9 +11,10 @@ from typing import Any
 
 import pytest
 
-from pvefleet.facts import boot_files_program, boot_nics_program
-from pvefleet.facts.boot_files import BOOT_FILES, BootMenu
-from pvefleet.facts.boot_system import FSTAB
+from pvefleet.facts.boot import files_program as boot_files_program
+from pvefleet.facts.boot import nics_program as boot_nics_program
+from pvefleet.facts.boot.files import BOOT_FILES, BootMenu
+from pvefleet.facts.boot.system import FSTAB
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answers
 from tests.support.boot_answers import FIXTURES, NEW_KERNEL, NODE, OLD_KERNEL, source_outputs

@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.diagnosis.host_health import guests_at_risk as risk
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.replication import REPLICATION
 from tests.support.in_memory.world import World
 
 STORAGES = """\

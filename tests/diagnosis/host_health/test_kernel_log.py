@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.facts.kernel_log import MAX_REPEATS
-from pvefleet.facts.kernel_messages import Fault, classify
+from pvefleet.facts.host.kernel_log import MAX_REPEATS
+from pvefleet.facts.host.kernel_messages import Fault, classify
 from tests.support import kernel_faults as faults
 from tests.support.fixes import fix_problem
 from tests.support.kernel_faults import busy_host, kernel_findings, oom_kill, set_kernel_log, set_pressure

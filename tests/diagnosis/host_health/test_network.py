@@ -12,9 +12,9 @@ from pvefleet.core.bmc import Power, PowerReading
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.evidence_level import Level
 from pvefleet.evidence.checks import evaluate_evidence
-from pvefleet.facts import network
-from pvefleet.facts.firewall import FIREWALL
-from pvefleet.facts.network import NETWORK
+from pvefleet.facts.host import network
+from pvefleet.facts.host.firewall import FIREWALL
+from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.sources import Answer, Answers
 from pvefleet.guests.list_command import list_guests
 from pvefleet.ha.status_command import ha_status

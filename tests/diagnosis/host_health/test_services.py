@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.unit_failures import failure_lines
+from pvefleet.cluster.nodes.unit_failures import failure_lines
 from pvefleet.core.finding import Finding
-from pvefleet.facts.certificates import CERTIFICATES
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.services import JournalEntry, parse_stopped_daemons, parse_unit_journals
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.host.services import JournalEntry, parse_stopped_daemons, parse_unit_journals
+from pvefleet.facts.pve.certificates import CERTIFICATES
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import nodes_report, status_report
 from pvefleet.status.sections import SERVICE_SECTIONS

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.silent_tasks import SILENT_TASKS, parse_silent_tasks
+from pvefleet.facts.pve.silent_tasks import SILENT_TASKS, parse_silent_tasks
 from tests.support import local_sources
 from tests.support.fixes import fix_problem
 from tests.support.kernel_faults import UPID, add_silent_task, busy_host, kernel_findings

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.in_memory.state.default_usage import GIB, root_disk, statistics

@@ -14,7 +14,7 @@ from pvefleet.core.errors import UnreachableReason, UsageError
 from pvefleet.diagnosis.reboot_cause import sources
 from pvefleet.diagnosis.reboot_cause.report import Cause, NodeState, Origin
 from pvefleet.diagnosis.reboot_cause.view import reboot_cause_page
-from pvefleet.facts.black_box import LastGuest, LastSeen
+from pvefleet.facts.agent.black_box import LastGuest, LastSeen
 from tests.support.in_memory.node import NOW
 from tests.support.outages import END, IDLE, LEFT_WITHOUT_NOTICE, OutageWorld
 from tests.support.report_output import present

@@ -5,18 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.volumes import VOLUMES
-from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests.selector import parse
 from pvefleet.recovery.guest_restore.listing_command import list_backups
 from pvefleet.snapshots.listing import snapshot_list
 from pvefleet.snapshots.orphans import find_orphans
 from tests.findings.cases.case import Case
-from tests.findings.cases.common import (
-    add_guest,
-    with_guests,
-)
+from tests.findings.cases.common import add_guest, with_guests
 from tests.support.backup_scenarios import (
     add_snapshots,
     backup_checker,

@@ -6,14 +6,10 @@ from collections.abc import Sequence
 
 from pvefleet.certificates.acme_checks import acme_report
 from pvefleet.core.finding import Finding
-from pvefleet.facts.acme import ACME
-from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts.pve.acme import ACME
+from pvefleet.facts.pve.certificates import CERTIFICATES
 from tests.findings.cases.case import Case, Fault
-from tests.findings.cases.common import (
-    check_findings,
-    pve02_answers,
-    three_nodes,
-)
+from tests.findings.cases.common import check_findings, pve02_answers, three_nodes
 from tests.support.certificates import CA_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.in_memory.world import World
 

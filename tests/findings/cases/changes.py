@@ -8,8 +8,8 @@ from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown
 from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.core.finding import Finding
 from pvefleet.core.release import VERSION
-from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
-from pvefleet.facts.next_boot import NEXT_BOOT
+from pvefleet.facts.boot.next_boot import NEXT_BOOT
+from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.migration.ha_migrate import MigrateGuest

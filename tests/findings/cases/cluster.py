@@ -10,25 +10,19 @@ from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_
 from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.engine.journal import Entry
-from pvefleet.facts.boot_records import TASKS_AFTER_RECENT_BOOT
+from pvefleet.facts.agent.boot_records import TASKS_AFTER_RECENT_BOOT
 from pvefleet.facts.cluster import assemble
-from pvefleet.facts.database import DATABASE
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.database.contents import DATABASE
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import NOT_KEPT
-from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.quorum.preflight import PREFLIGHT
+from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.status.check import check_report
 from pvefleet.status.compare import compare_report
 from pvefleet.status.reports import status_report
 from tests.findings.cases.case import Case, Fault
-from tests.findings.cases.common import (
-    check_findings,
-    open_run,
-    pve02_answers,
-    set_on_pve02,
-    three_nodes,
-)
+from tests.findings.cases.common import check_findings, open_run, pve02_answers, set_on_pve02, three_nodes
 from tests.support.in_memory.node import NOW, WorldNode
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
-from pvefleet.facts.ceph import CEPH
-from pvefleet.facts.certificates import CERTIFICATES
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.pve.certificates import CERTIFICATES
+from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.ha.checks import ha_report
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.status.check import check_report

@@ -7,20 +7,16 @@ from typing import Any
 
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
+from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.listing import guest_list
-from pvefleet.guests.pending_imports import endangered_guest_findings
 from pvefleet.guests.selector import parse
+from pvefleet.guests.steps.pending_imports import endangered_guest_findings
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
 from tests.findings.cases.case import Case, Fault
-from tests.findings.cases.common import (
-    add_guest,
-    with_guests,
-    with_ha_resources,
-)
+from tests.findings.cases.common import add_guest, with_guests, with_ha_resources
 from tests.support.in_memory.state.guests import Copy
 from tests.support.in_memory.state.machine_states import failed_start, machine_states_answer
 from tests.support.in_memory.world import World

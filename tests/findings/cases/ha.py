@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.status.check import check_report
 from tests.findings.cases.case import Case, Fault

@@ -5,20 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.health import HEALTH
-from pvefleet.facts.room import ROOM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.pve.ha import HA
 from pvefleet.status.check import check_report
 from pvefleet.status.sections import STATUS_SECTIONS
 from tests.findings.cases.case import Case, Fault
-from tests.findings.cases.common import (
-    check_findings,
-    pve02_answers,
-    storage_check_findings,
-    three_nodes,
-    with_guests,
-)
+from tests.findings.cases.common import check_findings, pve02_answers, storage_check_findings, three_nodes, with_guests
 from tests.support import boot_answers, disk_faults, host_network, kernel_faults
 from tests.support.host_storage import mount_share, with_share
 from tests.support.in_memory.world import World

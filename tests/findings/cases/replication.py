@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.ha import HA
+from pvefleet.facts.pve.ha import HA
 from pvefleet.replication.status import replication_report
 from tests.findings.cases.case import Case, Fault
 from tests.findings.cases.common import add_resource

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from pvefleet.facts.qnetd import QnetdServer
+from pvefleet.facts.quorum.qnetd import QnetdServer
 from tests.findings.cases.case import Fault
 from tests.findings.cases.cluster import boot_removed_node, two_nodes_with_qdevice
 from tests.findings.cases.common import three_nodes, with_ha_resources

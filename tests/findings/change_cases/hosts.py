@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from pvefleet.facts.acme import PRODUCTION, STAGING
+from pvefleet.facts.pve.acme import PRODUCTION, STAGING
 from tests.findings.cases.case import Fault
 from tests.findings.cases.common import three_nodes, with_ha_resources
 from tests.findings.change_cases.case import answers, command_case, set_on

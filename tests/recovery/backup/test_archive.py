@@ -17,7 +17,7 @@ import pytest
 
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT
-from pvefleet.facts import file_limits, offline
+from pvefleet.facts.replay import file_limits, offline
 from pvefleet.recovery.backup import encryption
 from pvefleet.recovery.backup.archive import read_archive
 from pvefleet.recovery.backup.command import backup

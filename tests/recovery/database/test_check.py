@@ -15,8 +15,8 @@ import pytest
 
 from lab.database_faults import FAULTS
 from lab.pve.pmxcfs.load_check import CannotLoad
-from pvefleet.facts.database_check import DATABASE_CHECK
-from pvefleet.facts.database_check_program import DatabaseFiles, check_files, node_report, read_files
+from pvefleet.facts.database.check import DATABASE_CHECK
+from pvefleet.facts.database.check_program import DatabaseFiles, check_files, node_report, read_files
 from pvefleet.node_runtime.programs import python_program
 from pvefleet.recovery.database.backup_file_command import check_database
 from pvefleet.recovery.database.report import database_report
@@ -154,7 +154,7 @@ def test_database_check_changes_no_file_and_reports_no_file_content(tmp_path: Pa
     host.database.with_name("config.db-wal").write_bytes(b"x" * 5000)
     before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
     program = python_program(
-        "pvefleet.facts.database_check_program", f"print(json.dumps(node_report(Path({str(tmp_path)!r}))))"
+        "pvefleet.facts.database.check_program", f"print(json.dumps(node_report(Path({str(tmp_path)!r}))))"
     )
 
     output = subprocess.run([sys.executable, "-I", "-S", "-c", program], capture_output=True, check=True).stdout

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from lab.database_faults import damage
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import Refused, UnreachableReason
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.facts.database_check import DatabaseBackup
-from pvefleet.facts.database_check_program import read_files
+from pvefleet.facts.database.check import DatabaseBackup
+from pvefleet.facts.database.check_program import read_files
 from pvefleet.recovery.database.backup_file_command import check_database
 from pvefleet.recovery.database.decision import SourceRequest
 from pvefleet.recovery.database.repair import RepairDatabase, is_intact

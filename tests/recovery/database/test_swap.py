@@ -19,7 +19,7 @@ import pytest
 
 from lab.database_faults import FAULTS, damage
 from lab.pve.pmxcfs.load_check import CannotLoad
-from pvefleet.facts.database_check_program import HOST_COROSYNC_CONF, check_node, read_backup, read_files
+from pvefleet.facts.database.check_program import HOST_COROSYNC_CONF, check_node, read_backup, read_files
 from pvefleet.recovery.database import files_program, swap_program
 from pvefleet.recovery.database.swap_program import SwapOrder, Unchanged
 from tests.support.database_stage import (

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.backups import SERVERS_LISTED_ONCE, KeyState
+from pvefleet.facts.backup.backups import SERVERS_LISTED_ONCE, KeyState
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.selector import SelectorError
 from pvefleet.recovery.guest_restore.listing_command import list_backups
@@ -16,12 +16,7 @@ from pvefleet.recovery.guest_restore.listing_report import GuestBackupsReport
 from pvefleet.recovery.guest_restore.listing_view import print_guest_backups
 from pvefleet.views.console import console
 from pvefleet.views.untrusted_text import sanitized
-from tests.support.backup_scenarios import (
-    DAY,
-    take_server_offline,
-    with_backup_server,
-    with_restore_point,
-)
+from tests.support.backup_scenarios import DAY, take_server_offline, with_backup_server, with_restore_point
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
 

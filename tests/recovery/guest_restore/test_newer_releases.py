@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.engine import planning
-from pvefleet.facts.vmid_rules import VMID_RULES, parse_vmid_rules
+from pvefleet.facts.guests.vmid_rules import VMID_RULES, parse_vmid_rules
 from pvefleet.recovery.guest_restore.trial_config import is_placeholder
 from pvefleet.recovery.guest_restore.volume_listing import LIST_VOLUMES
 from tests.support.drain_stage import make_empty_world

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from lab.pve.cfs import CommandError
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
-from pvefleet.guests import hold_program
-from pvefleet.guests.hold import hold_command
+from pvefleet.guests.backup import hold_program
+from pvefleet.guests.backup.hold import hold_command
 from pvefleet.recovery.guest_restore.options import Start
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
 from tests.support.failover_stage import make_proof

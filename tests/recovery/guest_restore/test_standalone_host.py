@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import planning, runs
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.state.backups import vm_config

@@ -13,13 +13,13 @@ import pytest
 
 from pvefleet.agent import black_box_content
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.guest_power.procedures import StartGuests
-from pvefleet.guests.restore_tests import marker
+from pvefleet.guests.backup.restore_tests import marker
 from pvefleet.recovery.guest_restore.options import RestoreOptions, Start
 from pvefleet.recovery.guest_restore.trial import RunRestoreTests
 from pvefleet.recovery.guest_restore.trial_command import restore_test
@@ -28,9 +28,7 @@ from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
 from pvefleet.runbooks.drill_view import drill_page
 from pvefleet.status.reports import status_findings
 from pvefleet.status.sections import STATUS_SECTIONS
-from tests.support.backup_scenarios import (
-    with_restore_point,
-)
+from tests.support.backup_scenarios import with_restore_point
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW

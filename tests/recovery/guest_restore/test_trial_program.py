@@ -14,7 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from pvefleet.guests.restore_tests import marker
+from pvefleet.guests.backup.restore_tests import marker
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan, has_guest_agent, isolated_config
 from pvefleet.recovery.guest_restore.trial_host_program import Host, StepFailed, TrialState
 from pvefleet.recovery.guest_restore.trial_program import LOCK, main

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
-from pvefleet.facts.held_guests import read_record
-from pvefleet.guests import hold_program
+from pvefleet.facts.guests.held import read_record
+from pvefleet.guests.backup import hold_program
 from pvefleet.recovery.node_restore.node_program import DIRECTORY
 from pvefleet.recovery.node_restore.procedure import RestoreNode
 from tests.support import kill_sweep

@@ -9,8 +9,8 @@ import pytest
 from pvefleet.cluster_power.start_cluster import ClusterGuest, StartCluster
 from pvefleet.core.bmc import Power
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.maintenance.guest_verdicts import StoppedGuest
 from pvefleet.maintenance.undrain_node import Undrain
 from pvefleet.recovery.node_restore.disks import disk_problem

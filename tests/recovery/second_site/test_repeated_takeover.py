@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine.state_machine import Phase
 from pvefleet.runbooks.execution import StepOutcome
 from pvefleet.runbooks.filled import FilledStep

@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.core.errors import InventoryError
 from pvefleet.core.inventory import Standby
-from pvefleet.facts.takeovers import TAKEOVERS, Takeover, read_records
+from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover, read_records
 from pvefleet.fleet.inventory import load_inventory
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 

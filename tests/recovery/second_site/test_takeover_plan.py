@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport
+from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import Refused, UnreachableReason, UsageError
 from pvefleet.core.inventory import Standby

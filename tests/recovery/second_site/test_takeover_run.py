@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.bmc import Power
 from pvefleet.engine import journal_copies, runs
 from pvefleet.guest_power.procedures import ShutDownGuests, StartGuests

@@ -8,14 +8,14 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
-from pvefleet.cluster.run import RunEvent
+from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.memberships import EVIDENCE
-from pvefleet.facts.qnetd import QNETD
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.quorum.qnetd import QNETD
 from pvefleet.facts.section import Login, Reads, Section
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, WorldConnection

@@ -32,8 +32,8 @@ from typing import TYPE_CHECKING, Any
 from lab.pve.cfs import CommandError
 from pvefleet.core.node import CommandResult
 from pvefleet.engine import guard
-from pvefleet.facts.guest_configs import LIVE_TASKS
-from pvefleet.facts.pending_imports import PROC_ASSIGNMENT
+from pvefleet.facts.guests.configs import LIVE_TASKS
+from pvefleet.facts.guests.pending_imports import PROC_ASSIGNMENT
 from tests.support.in_memory.call import Call, RealProgram
 from tests.support.in_memory.etc_pve import EtcPve
 from tests.support.in_memory.node import NOW

@@ -18,7 +18,8 @@ from typing import Any
 from lab.pve.cfs import CommandError
 from pvefleet.core.evidence import Proof
 from pvefleet.core.node import CommandResult
-from pvefleet.facts import fallback, held_run, last_shutdown
+from pvefleet.facts.quorum import fallback
+from pvefleet.facts.runs import held_run, last_shutdown
 from pvefleet.facts.sources import Source
 from tests.support.in_memory.call import Call, Hook, Interrupted, Program, Violation, Work
 from tests.support.in_memory.node import NOW

@@ -19,7 +19,7 @@ from unittest.mock import patch
 
 from lab.pve.cfs import CommandError
 from pvefleet.engine import tasks_on_node
-from pvefleet.facts.detached import STAT
+from pvefleet.facts.runs.detached import STAT
 from tests.support.in_memory.call import Call, Interrupted, Work
 
 if TYPE_CHECKING:

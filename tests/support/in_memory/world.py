@@ -17,8 +17,8 @@ from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.core.node import CommandResult, Outcome
 from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.corosync import REACH
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.quorum.corosync import REACH
 from pvefleet.facts.section import Reads, Section, all_sections
 from tests.support.corosync_texts import conf_text
 from tests.support.in_memory.node import NOW, Answer, WorldNode

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.engine import planning, runs
 from tests.support.conf_stage import make_conf_stage

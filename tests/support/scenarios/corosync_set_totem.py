@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from parsers import corosync_conf
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
 from tests.support.in_memory.process import Process

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
 from tests.support.in_memory.process import Process

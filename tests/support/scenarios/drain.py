@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from pvefleet.cluster.run import PlanReport, RunReport
+from pvefleet.cluster.runs.report import PlanReport, RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from tests.support.in_memory.stage import Stage

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 from pvefleet.core.evidence import Proof
 from pvefleet.core.evidence_level import Level
 from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes

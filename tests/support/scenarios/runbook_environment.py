@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from pvefleet.cluster.run import RunState
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine.journal import Entry
 from pvefleet.runbooks.execution import RunbookExecutor, StepOutcome, UnmetCondition
 from pvefleet.runbooks.filled import Condition, FilledStep

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.runs.report import RunReport
 
 
 def failure_reasons(report: RunReport) -> str:

@@ -14,10 +14,11 @@ from lab.pve import guest_config
 from lab.pve.guest_config import GuestConfig
 from pvefleet.core.node import Outcome
 from pvefleet.facts import cluster as cluster_facts
-from pvefleet.facts import follow_up_poll, guest_marks
+from pvefleet.facts import follow_up_poll
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.guests import marks as guest_marks
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
 from tests.support.in_memory.node import Answer, WorldNode
 from tests.support.in_memory.state.machine_states import machine_states_answer

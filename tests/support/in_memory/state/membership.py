@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from pvefleet.facts.qnetd import QnetdFacts, QnetdServer, QnetdSide
+from pvefleet.facts.quorum.qnetd import QnetdFacts, QnetdServer, QnetdSide
 from tests.support.corosync_texts import cmap_text, read_conf
 from tests.support.in_memory.node import NOW, QDEVICE, Answer, WorldNode
 from tests.support.in_memory.state.qdevice import QNETD_HOST, QDeviceModel

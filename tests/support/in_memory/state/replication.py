@@ -12,8 +12,8 @@ from typing import Any
 
 from lab.pve.replication import config
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
 from tests.support.in_memory.node import NOW, Answer, WorldNode
 

@@ -1,0 +1,43 @@
+"""Begin a fix with a caution if it has a risk that the facts confirm, or that they cannot rule out."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pvefleet.cluster.advice.prerequisites import missing_nodes, power_on_caution
+from pvefleet.core.advice import Fix, remark
+from pvefleet.core.finding import Finding
+from pvefleet.facts.advice_needs import RECONNECT_NODE, START_SERVICE, AdviceNeed
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import Seen
+from pvefleet.findings import guest_restore, ha, jobs, pmxcfs, preflight, qdevice, quorum, replication, totem
+
+BRING_A_NODE_BACK = (
+    *(guest_restore.NODE_BACKUPS_UNLISTED, ha.RULE_WITHOUT_NODE, qdevice.OFFLINE_NODE_BLOCKS_QDEVICE),
+    *(jobs.JOB_CANNOT_BE_REMOVED_NOW, jobs.LAST_COPY_WOULD_BE_DELETED, totem.WOULD_WAIT_FOR_ALL),
+    *(preflight.CLUSTER_INCOMPLETE, preflight.CLUSTER_WOULD_LOSE_QUORUM),
+    *(replication.REPLICATION_TARGET_OFFLINE, replication.REPLICATION_STATE_UNKNOWN),
+)
+"""The kinds whose fix returns an offline node to a quorate cluster, which may overwrite the node's data."""
+_RISKS: Mapping[str, tuple[AdviceNeed, str]] = {
+    pmxcfs.PMXCFS_NOT_RUNNING: (START_SERVICE, "why pmxcfs has stopped"),
+    quorum.COROSYNC_NOT_RUNNING: (RECONNECT_NODE, "whether the node has the cluster's authkey and corosync.conf"),
+}
+
+
+def with_caution(facts: ClusterFacts, finding: Finding) -> Finding:
+    """Return *finding* with its caution, if it needs one. A second call changes nothing."""
+    caution: Fix = ()
+    if finding.code in BRING_A_NODE_BACK:
+        missing = missing_nodes(facts)
+        caution = power_on_caution(facts, [finding.subject] if finding.subject in missing else missing)
+    elif finding.code in _RISKS and (node := facts.responding_node(finding.subject)) and node.for_advice is not None:
+        need, risk = _RISKS[finding.code]
+        caution = () if _was_read(node, need) else (remark(f"It was not checked {risk}"),)
+    return finding if set(caution) <= set(finding.advice) else finding.with_advice((*caution, *finding.advice))
+
+
+def _was_read(node: NodeFacts, need: AdviceNeed) -> bool:
+    values = [node.values.get(section.name) for section in need.sections]
+    has_failed = any(isinstance(value, Seen) and value.problem for value in values)
+    return node.sections.issuperset(need.sections) and not has_failed

@@ -1,0 +1,1 @@
+"""Single nodes: health, load, SSH trust, and their relation to the cluster."""

@@ -1,0 +1,1 @@
+"""Quorum and corosync: votes, the QDevice, timers and the causes of a split."""

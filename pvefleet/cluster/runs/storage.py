@@ -1,0 +1,29 @@
+"""Nodes that cannot store the lease and the journal of a run, and on which therefore no step can act."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.runs.held_run import FOLDER
+from pvefleet.facts.runs.storage import RUN_STORAGE, RunStorage
+from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
+
+
+def run_storage_problem(facts: ClusterFacts, node: str) -> str:
+    """Return why *node* cannot store a run; empty if no problem is known. Taking the lease is the final test."""
+    state = node_value(facts, node, RUN_STORAGE)
+    return "" if state in (None, RunStorage.WRITABLE) else f"the file system of {FOLDER} on {node} {state}"
+
+
+def run_storage_finding(facts: ClusterFacts, node: str, consequence: str) -> Finding | None:
+    """Return the finding for a node that cannot store a run, or None. *consequence* ends its message."""
+    problem = run_storage_problem(facts, node)
+    kind = ROOT_READ_ONLY if node_value(facts, node, RUN_STORAGE) is RunStorage.READ_ONLY else DISK_FULL
+    return kind.finding(node, f"{problem}, {consequence}") if problem else None
+
+
+def prefer_writable(facts: ClusterFacts, nodes: Sequence[str]) -> tuple[str, ...]:
+    """Return those of *nodes* that can store a run, or all of them if none can."""
+    return tuple(node for node in nodes if not run_storage_problem(facts, node)) or tuple(nodes)

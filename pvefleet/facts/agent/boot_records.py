@@ -1,0 +1,78 @@
+"""The black box's records of which guests ran before a node's boot, and the node's task history since then."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from parsers import task_index
+from parsers.errors import ParseError
+from pvefleet.facts.agent.black_box import LAST_SEEN, LastSeen, parse_summary
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.sources import Answers, Source
+
+_BOOTS, _HISTORY, _RECENT = "boot-records", "task-history", "recent-boot-tasks"
+_TASKS = "/var/log/pve/tasks"
+
+
+@dataclass(frozen=True, slots=True)
+class TaskHistory:
+    """A node's tasks in the order in which they started. Those that ended before *complete_since* may be missing."""
+
+    complete_since: int
+    tasks: tuple[task_index.Task, ...]
+
+
+_READ_BOOTS = f'for file in {LAST_SEEN}/*.json; do [ ! -e "$file" ] || cat "$file" || exit 3; done'
+
+# Proxmox VE renames "index" to "index.1" at 50 kB. The command substitution drops the NULs that a power cut leaves.
+_READ_HISTORY = f"""\
+cd {_TASKS} || exit 3
+if [ -e index.1 ]; then echo rotated; else echo complete; fi
+for file in index.1 index active; do
+  [ -e "$file" ] || continue
+  tasks=$(cat "$file") || exit 3
+  [ -z "$tasks" ] || printf '%s\\n' "$tasks"
+done
+"""
+_READ_RECENT = f"""\
+read -r uptime _ </proc/uptime
+if [ "${{uptime%.*}}" -ge 86400 ] || [ ! -d {_TASKS} ]; then echo complete; exit; fi
+{_READ_HISTORY}"""
+
+
+def parse_boot_records(answers: Answers) -> Seen[tuple[LastSeen, ...]]:
+    """Return the summaries in a node's black box. There are none without the agent."""
+    return answers.read(_BOOTS, LAST_SEEN, lambda text: tuple(map(parse_summary, text.splitlines())))
+
+
+def parse_task_history(answers: Answers) -> Seen[TaskHistory]:
+    """Return all tasks that the node still lists."""
+    return answers.read(_HISTORY, _TASKS, _history)
+
+
+def _history(text: str) -> TaskHistory:
+    extent, _, listing = text.partition("\n")
+    if extent not in ("rotated", "complete"):
+        raise ParseError(_HISTORY, "expected the extent of the task history", excerpt=extent[:80])
+    listed = task_index.read(listing)
+    tasks: dict[str, task_index.Task] = {}
+    for task in listed:
+        # A task that has just ended can be in two files, and "active" may still list it as running.
+        if task.endtime is not None or task.upid.text not in tasks:
+            tasks[task.upid.text] = task
+    since = (listed[0].endtime or listed[0].upid.starttime) if listed and extent == "rotated" else 0
+    return TaskHistory(since, tuple(sorted(tasks.values(), key=lambda task: (task.upid.starttime, task.upid.pstart))))
+
+
+BOOT_RECORDS = ParsedSection(_BOOTS, (Source(_BOOTS, _READ_BOOTS, 4),), parse_boot_records)
+"""The black box's summary of every node, including the nodes that respond."""
+TASK_HISTORY = ParsedSection(_HISTORY, (Source(_HISTORY, _READ_HISTORY, 4),), parse_task_history)
+"""The node's last 500 to 1,000 Proxmox VE tasks."""
+TASKS_AFTER_RECENT_BOOT = ParsedSection(
+    _RECENT,
+    (Source(_RECENT, _READ_RECENT, 4),),
+    lambda answers: answers.read(_RECENT, _TASKS, _history),
+    notes_only=True,
+)
+"""The same tasks if the node has booted within the last day, and otherwise none, to keep frequent polls small."""

@@ -1,0 +1,1 @@
+"""Guest backups: jobs, listings, encryption keys, and the records of restores."""

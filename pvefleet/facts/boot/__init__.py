@@ -1,0 +1,1 @@
+"""What a node needs for its next boot: kernels, boot loader, NIC names and mounts."""

@@ -1,0 +1,1 @@
+"""The guests of a node: configurations, processes, locks, tasks, replication, and free capacity."""

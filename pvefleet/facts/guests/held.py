@@ -1,0 +1,92 @@
+"""The guests for which pvefleet has disabled HA, ``onboot``, replication and backups until their disks are verified."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from pvefleet.facts.boot.files import from_json
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection, PollAnswers
+from pvefleet.facts.sources import Source, if_listed, read_once
+
+_FILE_NAME = "pvefleet-held-guests.json"
+RECORD = f"/etc/pve/{_FILE_NAME}"
+"""Written by :mod:`pvefleet.guests.backup.hold_program`. It exists only while a guest is held."""
+
+
+@dataclass(frozen=True, slots=True)
+class HeldGuest:
+    """A held guest, and the settings that its release puts back.
+
+    Attributes:
+        by: the command that held it last, such as ``node.restore``.
+        since: seconds since the epoch.
+        complete: false if only some settings are disabled, after a partial release or an interruption.
+        ha_state: its requested HA state; empty if it was not an HA resource, or was ignored.
+        onboot: whether it started at boot.
+        replication_jobs: its replication jobs that were enabled.
+        backup_jobs: the enabled backup jobs that included it.
+        disabled_backup_jobs: those of *backup_jobs* that cannot omit one guest, and are disabled for all their guests.
+        released: a release has started or was partial, so the guest's disks were verified or restored.
+        site: the other cluster in which the guest also exists. The hold lasts until that cluster cannot run the guest.
+        data_time, from_backup: with *site*, when the guest was shut down or, if it has not run since its restore, when
+            that backup was taken. The time is 0 until the shutdown has been confirmed.
+    """
+
+    vmid: int
+    by: str
+    since: int
+    complete: bool
+    ha_state: str = ""
+    onboot: bool = False
+    replication_jobs: tuple[str, ...] = ()
+    backup_jobs: tuple[str, ...] = ()
+    disabled_backup_jobs: tuple[str, ...] = ()
+    released: bool = False
+    site: str = ""
+    data_time: int = 0
+    from_backup: bool = False
+
+
+_NAME = "held-guests"
+_READ = if_listed(RECORD, read_once(RECORD))
+
+
+def read_record(text: str) -> Mapping[int, HeldGuest]:
+    """Return the held guests in the text of :data:`RECORD`, by VMID."""
+    return from_json(_FILE_NAME, text, _held_guests) if text.strip() else {}
+
+
+def _held_guests(record: Any) -> Mapping[int, HeldGuest]:
+    if record["format"] != 1:
+        raise ValueError(record["format"])
+    return {
+        int(vmid): HeldGuest(
+            vmid=int(vmid),
+            by=str(guest["by"]),
+            since=int(guest["since"]),
+            complete=bool(guest["complete"]),
+            released=bool(guest.get("released")),
+            ha_state=str(guest["ha_state"]),
+            onboot=bool(guest["onboot"]),
+            replication_jobs=tuple(guest["replication_jobs"]),
+            backup_jobs=tuple(guest["backup_jobs"]),
+            disabled_backup_jobs=tuple(job for job, method in guest["backup_jobs"].items() if method == "disable"),
+            site=str(guest.get("site", {}).get("name", "")),
+            data_time=int(guest.get("site", {}).get("data_time", 0)),
+            from_backup=bool(guest.get("site", {}).get("from_backup")),
+        )
+        for vmid, guest in record["guests"].items()
+    }
+
+
+def _parse(answers: PollAnswers) -> Seen[Mapping[int, HeldGuest]]:
+    return answers.read(_NAME, RECORD, answers.alike.cached(read_record))
+
+
+HELD_GUESTS = ParsedSection(
+    _NAME, (Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True),), _parse, notes_only=True
+)
+"""The held guests of the whole cluster, by VMID."""

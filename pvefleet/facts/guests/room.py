@@ -1,0 +1,182 @@
+"""A node's capacity for guests: memory, CPUs, bridges, devices and available storages."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from parsers import pvesm_status
+from parsers.errors import ParseError
+from parsers.pvesm_status import StorageStatus
+from pvefleet.facts.guests.prerequisites import (
+    FILES,
+    HOST_PATHS,
+    QEMU,
+    LocalFiles,
+    Qemu,
+    read_files,
+    read_host_paths,
+    read_qemu,
+)
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.probes import exec_unless_stuck
+from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.sources import Answers, Source, read_once
+
+
+@dataclass(frozen=True, slots=True)
+class HostResources:
+    """The memory, CPUs and bridges of a node. Sizes are in bytes.
+
+    Attributes:
+        free: the memory that guests could use now: available memory plus what the ZFS ARC would release.
+        cpus: the number of CPUs. Proxmox VE does not start a VM with more vCPUs.
+        flags: the CPU flags in ``/proc/cpuinfo``.
+        bridges: the bridges to which a guest's network interface can be attached.
+        model: the CPU model name; empty if it is not reported.
+    """
+
+    memory: int
+    free: int
+    cpus: int
+    flags: frozenset[str]
+    bridges: frozenset[str]
+    model: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceMapping:
+    """A resource mapping: a cluster-wide name for a device or directory that nodes pass through to guests.
+
+    Attributes:
+        kind: ``pci``, ``usb`` or ``directory``.
+        nodes: the cluster names of the nodes that have an entry in the mapping.
+        live: whether the device supports live migration.
+    """
+
+    kind: str
+    name: str
+    nodes: frozenset[str]
+    live: bool
+
+
+@dataclass(frozen=True, slots=True)
+class CapacityFacts:
+    """A node's capacity for guests. If one storage hangs, the state of all storages is unknown."""
+
+    machinery: Seen[HostResources]
+    storages: Seen[tuple[StorageStatus, ...]]
+    mappings: Seen[tuple[DeviceMapping, ...]]
+    qemu: Seen[Qemu]
+    files: Seen[LocalFiles]
+    host_paths: Seen[Mapping[str, bool]]
+
+
+# The ZFS ARC counts as used memory, but shrinks for guests down to its minimum. Open vSwitch bridges have their own
+# link type.
+_MACHINERY = r"""
+awk '/^MemTotal:/ {printf "memory %.0f\n", $2 * 1024} /^MemAvailable:/ {printf "available %.0f\n", $2 * 1024}' \
+  /proc/meminfo || exit
+[ ! -r /proc/spl/kstat/zfs/arcstats ] ||
+  awk '$1 == "size" || $1 == "c_min" {print "arc-" $1, $3}' /proc/spl/kstat/zfs/arcstats
+echo "cpus $(nproc)"
+sed -n '/^flags[[:space:]]*:/ {s/^[^:]*:/flags/; p; q}' /proc/cpuinfo
+sed -n '/^model name[[:space:]]*:/ {s/^[^:]*: */model /; p; q}' /proc/cpuinfo
+for kind in bridge openvswitch; do
+  ip -o link show type "$kind" 2>/dev/null | sed -n 's/^[0-9]*: \([^:@]*\)[:@].*/bridge \1/p'
+done
+"""
+
+_KINDS = ("pci", "usb", "directory")
+# A missing file means that there are no mappings. The last line may lack its newline.
+_MAPPINGS = f"""
+for kind in {" ".join(_KINDS)}; do
+  [ -e "/etc/pve/mapping/$kind.cfg" ] || continue
+  text=$({read_once("/etc/pve/mapping/")}"$kind.cfg") || exit
+  printf '%s\\n' "$text" | sed "s/^/$kind /"
+done
+"""
+
+# pvesm waits 10 s for each NFS server that does not answer. The timeout allows for two of them.
+STORAGE_SOURCES = (
+    Source("room-storages", exec_unless_stuck("pvesm-status", 25, "pvesm status"), 25, needs_pmxcfs=True),
+)
+SOURCES = (
+    Source("room-machinery", _MACHINERY, 3, quick=True),
+    Source("room-mappings", _MAPPINGS, 3, needs_pmxcfs=True, quick=True),
+    *STORAGE_SOURCES,
+    QEMU,
+    FILES,
+    HOST_PATHS,
+)
+
+
+def parse_capacity(answers: Answers) -> CapacityFacts:
+    """Return a node's capacity for guests. If only STORAGES was requested, the other fields are not read."""
+    return CapacityFacts(
+        machinery=answers.read("room-machinery", "/proc/meminfo, /proc/cpuinfo, ip link", _machinery),
+        storages=parse_storage_states(answers),
+        mappings=answers.read("room-mappings", "/etc/pve/mapping", _mappings),
+        qemu=answers.read(QEMU.name, "kvm --version", read_qemu),
+        files=answers.read(FILES.name, "the ISO images and snippets of local storages", read_files),
+        host_paths=answers.read(HOST_PATHS.name, "the sources of lxc.mount.entry", read_host_paths),
+    )
+
+
+def _machinery(text: str) -> HostResources:
+    lines = [line.partition(" ") for line in text.splitlines()]
+    numbers = {key: int(value) for key, _, value in lines if value.isdecimal()}
+    missing = {"memory", "available", "cpus"} - numbers.keys()
+    if missing:
+        raise ParseError("room", f"{', '.join(sorted(missing))} is missing", excerpt=text[:80])
+    cache = max(0, numbers.get("arc-size", 0) - numbers.get("arc-c_min", 0))
+    return HostResources(
+        memory=numbers["memory"],
+        free=min(numbers["memory"], numbers["available"] + cache),
+        cpus=numbers["cpus"],
+        flags=frozenset(flag for key, _, value in lines if key == "flags" for flag in value.split()),
+        bridges=frozenset(value for key, _, value in lines if key == "bridge"),
+        model=next((value for key, _, value in lines if key == "model"), ""),
+    )
+
+
+def _mappings(text: str) -> tuple[DeviceMapping, ...]:
+    """Parse the mapping files, in which each name is followed by indented lines with its device on each node."""
+    found: list[DeviceMapping] = []
+    for line in text.splitlines():
+        kind, _, config_line = line.partition(" ")
+        if kind not in _KINDS:
+            raise ParseError("room", "expected a line of a resource mapping file", excerpt=line[:80])
+        key, _, value = config_line.strip().partition(" ")
+        if not key or key.startswith("#"):
+            continue
+        if not config_line[0].isspace():
+            found.append(DeviceMapping(kind, key, frozenset(), live=False))
+        elif found and key == "map":
+            nodes = {option[5:] for option in value.strip().split(",") if option.startswith("node=")}
+            found[-1] = replace(found[-1], nodes=found[-1].nodes | nodes)
+        elif found and key == "live-migration-capable":
+            found[-1] = replace(found[-1], live=value.strip().lower() in ("", "1", "on", "yes", "true"))
+    return tuple(found)
+
+
+def free_bytes(text: str) -> int:
+    """Parse the single number that ``awk`` extracts from the output of ``df``."""
+    if not text.strip().isdecimal():
+        raise ParseError("df", "expected a number of bytes", excerpt=text[:80])
+    return int(text)
+
+
+ROOM = ParsedSection("room", SOURCES, parse_capacity)
+"""The node's capacity for guests: memory, CPUs, bridges and available storages."""
+STORAGES = ParsedSection("storages", STORAGE_SOURCES, parse_capacity)
+"""Only the storage part of ROOM: which storages are available on the node, and how full they are."""
+
+
+def parse_storage_states(answers: Answers) -> Seen[tuple[StorageStatus, ...]]:
+    """Return the rows of ``pvesm status``."""
+    return answers.read("room-storages", "pvesm status", pvesm_status.read)
+
+
+STORAGE_STATES = ParsedSection("storage-states", STORAGE_SOURCES, parse_storage_states, notes_only=True)
+"""The state of the storages, for a report that reads it only to confirm a suspicion."""

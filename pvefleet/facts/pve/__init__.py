@@ -1,0 +1,1 @@
+"""Proxmox VE's own services and files: pmxcfs, HA, tasks and certificates."""

@@ -1,0 +1,321 @@
+"""Recordings: the raw answers of a poll, saved in a directory so that any report can be replayed from them.
+
+``DIR/look.json`` holds the metadata (the *frame*), and ``DIR/NODE/SOURCE.out`` and ``.err`` hold the output of each
+source. A recording is meant to be shared, so :mod:`pvefleet.facts.replay.redaction` removes secrets from it.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import re
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from pvefleet.core.errors import (
+    NodeError,
+    OutcomeUnknown,
+    ProcessingFailure,
+    TimedOut,
+    Unreachable,
+    UnreachableReason,
+    UsageError,
+)
+from pvefleet.core.fingerprint import majority_fingerprint
+from pvefleet.core.node import Outcome
+from pvefleet.core.node_name import names_in_cluster
+from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
+from pvefleet.facts.base import BASE
+from pvefleet.facts.cluster import NodeReading, RawFacts
+from pvefleet.facts.guests import configs as guest_configs
+from pvefleet.facts.observation import NOT_KEPT
+from pvefleet.facts.pve.fingerprint import fingerprint
+from pvefleet.facts.replay import file_limits as limits
+from pvefleet.facts.replay.redaction import Redactor, without_password_lines
+from pvefleet.facts.section import Section, all_sections
+from pvefleet.facts.sources import Answer, Answers
+
+if TYPE_CHECKING:
+    from zipfile import Path as ZipPath
+
+    Folder = Path | ZipPath
+
+_FORMAT = 1
+_FRAME = "look.json"
+_PACKED = guest_configs.SOURCES[0].name
+_MAX_NODES = 256
+_SOURCE_NAME = re.compile(r"[a-z][a-z0-9-]*")
+_BROKEN = (ValueError, KeyError, TypeError, AttributeError, OverflowError)
+"""The errors that a frame with missing or wrong values causes."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedOptions:
+    """The settings from the command line and hosts.toml on which a recorded report depends.
+
+    Attributes:
+        nodes: each node's name in hosts.toml and its name in the cluster.
+        named: the nodes given with ``-H``; empty if the option was omitted.
+        rpo_seconds: the maximum age of a replica; None if the age is not checked.
+        objectives: the objectives for backups and snapshots.
+    """
+
+    nodes: tuple[tuple[str, str], ...] = ()
+    named: tuple[str, ...] = ()
+    rpo_seconds: float | None = None
+    objectives: GuestObjectives = NO_OBJECTIVES
+
+
+def create_directory(folder: Path) -> None:
+    """Create the directory for a recording, accessible only to its owner. It must be new or empty."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if any(folder.iterdir()):
+        raise UsageError(
+            f"cannot record to {folder}: it is not empty", hint="pass a new or empty directory to --record"
+        )
+    folder.chmod(0o700)
+
+
+def write_file(file: Path, data: bytes) -> None:
+    """Write a file of a recording, accessible only to its owner."""
+    file.parent.mkdir(mode=0o700, exist_ok=True)
+    file.touch(mode=0o600)
+    file.write_bytes(data)
+
+
+def save(
+    raw_facts: RawFacts,
+    folder: Path,
+    *,
+    named: Sequence[str] = (),
+    rpo_seconds: float | None = None,
+    objectives: GuestObjectives = NO_OBJECTIVES,
+) -> None:
+    """Write *raw_facts* to *folder*, which must be new or empty.
+
+    See :class:`RecordedOptions` for the other arguments.
+    """
+    try:
+        create_directory(folder)
+        for name, data in _files(raw_facts, named, rpo_seconds, objectives).items():
+            write_file(folder / name, data)
+    except OSError as error:
+        raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
+
+
+def as_zip(raw_facts: RawFacts, *, rpo_seconds: float | None) -> bytes:
+    """Return the files of a recording as a ZIP archive."""
+    import zipfile
+
+    out = io.BytesIO()
+    with zipfile.ZipFile(out, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, data in _files(raw_facts, (), rpo_seconds).items():
+            archive.writestr(name, data)
+    return out.getvalue()
+
+
+def _files(
+    raw_facts: RawFacts, named: Sequence[str], rpo_seconds: float | None, objectives: GuestObjectives = NO_OBJECTIVES
+) -> dict[str, bytes]:
+    """Return the files of a recording by their paths, the frame last."""
+    files: dict[str, bytes] = {}
+    redactor = Redactor()
+    nodes = [
+        _save_node(files, redactor, *names, outcome)
+        for names, outcome in zip(raw_facts.nodes, raw_facts.outcomes, strict=True)
+    ]
+    for_advice = raw_facts.advice_sections or frozenset()
+    frame = {
+        "format": _FORMAT,
+        "cluster": raw_facts.cluster,
+        "fingerprint": majority_fingerprint(
+            [fingerprint(outcome.value.answers) for outcome in raw_facts.outcomes if outcome.value]
+        ).text,
+        "taken_at": raw_facts.taken_at,
+        "clock_limit": raw_facts.clock_limit,
+        "here": raw_facts.here,
+        "sections": sorted(section.name for section in raw_facts.sections - for_advice),
+        **({"advice_sections": sorted(section.name for section in for_advice)} if for_advice else {}),
+        "named": list(named),
+        "rpo_seconds": rpo_seconds,
+        **({} if objectives == NO_OBJECTIVES else {"objectives": asdict(objectives)}),
+        "nodes": nodes,
+    }
+    return files | {_FRAME: json.dumps(frame, indent=2).encode() + b"\n"}
+
+
+def recorded_options(folder: Folder) -> RecordedOptions:
+    """Return the settings with which *folder* was recorded, or the defaults if it does not contain a poll."""
+    if not (folder / _FRAME).exists():
+        return RecordedOptions()
+    try:
+        frame = limits.read_frame(folder / _FRAME)
+        return RecordedOptions(
+            nodes=_nodes(frame),
+            named=tuple(str(name) for name in frame.get("named", ())),
+            rpo_seconds=None if frame.get("rpo_seconds") is None else float(frame["rpo_seconds"]),
+            objectives=_objectives(frame.get("objectives", {})),
+        )
+    except OSError as error:
+        raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
+    except _BROKEN as error:
+        raise UsageError(f"{folder} is not a valid recording: {error}") from error
+
+
+def _objectives(recorded: dict[str, Any]) -> GuestObjectives:
+    rpo_seconds, max_snapshots = recorded.get("backup_rpo_seconds"), recorded.get("max_snapshots")
+    return GuestObjectives(
+        backup_rpo_seconds=None if rpo_seconds is None else float(rpo_seconds),
+        backup_exempt=str(recorded.get("backup_exempt", "")),
+        max_snapshots=None if max_snapshots is None else int(max_snapshots),
+        max_snapshots_exempt=str(recorded.get("max_snapshots_exempt", "")),
+    )
+
+
+def add_output(folder: Path, node: str, source: str, data: bytes) -> None:
+    """Add the output of one more command on *node* to a recording."""
+    try:
+        write_file(folder / node / f"{source}.out", without_password_lines(data))
+    except OSError as error:
+        raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
+
+
+def added_output(folder: Path, node: str, source: str) -> bytes | None:
+    """Return the output that :func:`add_output` saved, or None."""
+    place = folder / node / f"{source}.out"
+    limits.require_at_most(limits.size_of(place), limits.MAX_UNPACKED, place)
+    return limits.read(place) if place.exists() else None
+
+
+def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
+    """Return the facts recorded in *folder*. A *wanted* section or a source that it lacks replays as unknown."""
+    try:
+        frame = limits.read_frame(folder / _FRAME)
+        if frame["format"] != _FORMAT:
+            raise UsageError(f"the recording in {folder} has an unsupported format ({frame['format']})")
+        nodes = _nodes(frame)
+        _require_within_limits(folder, frame)
+        datetime.fromisoformat(frame["taken_at"])
+        sections = frozenset(_section_named(name, wanted) for name in frame["sections"])
+        for_advice = frozenset(_section_named(name, wanted) for name in frame.get("advice_sections", ()))
+        missing = wanted - sections - for_advice
+        if all(section.notes_only for section in missing):
+            missing = frozenset()
+        return RawFacts(
+            cluster=str(frame["cluster"]),
+            taken_at=str(frame["taken_at"]),
+            clock_limit=float(frame["clock_limit"]),
+            here=str(frame["here"]),
+            sections=sections | for_advice | missing,
+            advice_sections=for_advice - wanted,
+            nodes=nodes,
+            outcomes=tuple(_load_node(folder, node) for node in frame["nodes"]),
+            not_recorded=tuple(sorted(section.name for section in missing)),
+        )
+    except OSError as error:
+        raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
+    except _BROKEN as error:
+        raise UsageError(f"{folder} is not a valid recording: {error}") from error
+
+
+def _section_named(name: str, wanted: frozenset[Section]) -> Section:
+    """Return the section called *name*, from BASE and *wanted*, or else by importing this whole package."""
+    section = next((section for section in (BASE, *wanted) if section.name == name), None) or all_sections().get(name)
+    if section is None:
+        raise ValueError(f"{name!r} is not a known section")
+    return section
+
+
+def _nodes(frame: dict[str, Any]) -> tuple[tuple[str, str], ...]:
+    """Return every node's name in hosts.toml and in the cluster; older versions kept the latter with its domain."""
+    limits.require_at_most(len(frame["nodes"]), _MAX_NODES, _FRAME, "nodes")
+    names = [str(node["name"]) for node in frame["nodes"]]
+    return tuple(zip(names, names_in_cluster([str(node["pve_name"]) for node in frame["nodes"]]), strict=True))
+
+
+def _save_node(
+    files: dict[str, bytes], redactor: Redactor, name: str, pve_name: str, outcome: Outcome[NodeReading]
+) -> dict[str, Any]:
+    frame: dict[str, Any] = {"name": name, "pve_name": pve_name, "seconds": outcome.seconds, "via": outcome.via}
+    if outcome.error is not None:
+        frame["error"] = error_frame(outcome.error)
+    reading = outcome.value
+    if reading is not None:
+        exits: dict[str, int | str | None] = {}
+        for source, answer in reading.answers.by_name.items():
+            exits[source] = "skipped" if answer.skipped else answer.exit
+            if answer.stdout:
+                files[f"{name}/{source}.out"] = redactor.output(source, answer.stdout)
+            if answer.stderr:
+                files[f"{name}/{source}.err"] = without_password_lines(answer.stderr)
+        frame |= {
+            "sent": reading.sent,
+            "received": reading.received,
+            "began": reading.answers.began,
+            "ended": reading.answers.ended,
+            "exits": exits,
+        }
+    return frame
+
+
+def _load_node(folder: Folder, frame: dict[str, Any]) -> Outcome[NodeReading]:
+    name = str(frame["name"])
+    if "/" in name or name.startswith("."):
+        raise ValueError(f"{name!r} is not a valid node name")
+    error = error_from_frame(name, frame["error"]) if "error" in frame else None
+    reading = None
+    if "exits" in frame:
+        place = folder / name
+        by_name = {
+            source: Answer(
+                exit=exit_ if isinstance(exit_, int) else None,
+                stdout=limits.read(place / f"{source}.out"),
+                stderr=limits.read(place / f"{source}.err"),
+                skipped=exit_ == "skipped",
+            )
+            for source, exit_ in frame["exits"].items()
+        }
+        answers = Answers(by_name, float(frame["began"]), float(frame["ended"]), missing=NOT_KEPT)
+        reading = NodeReading(answers, float(frame["sent"]), float(frame["received"]))
+    return Outcome(name, reading, error, float(frame["seconds"]), str(frame["via"]))
+
+
+def _require_within_limits(folder: Folder, frame: dict[str, Any]) -> None:
+    """Check the names and sizes of all files that the frame refers to, before any of them is read."""
+    sources = [(str(node["name"]), source) for node in frame["nodes"] for source in node.get("exits", ())]
+    limits.require_at_most(len(sources), limits.MAX_FILES, folder, "files")
+    for node, source in sources:
+        if "/" in node or node.startswith(".") or not _SOURCE_NAME.fullmatch(source):
+            raise ValueError(f"{f'{node}/{source}'[:80]!r} is not a valid node and source name")
+    size = sum(limits.size_of(folder / node / f"{source}.{end}") for node, source in sources for end in ("out", "err"))
+    limits.require_at_most(size, limits.MAX_UNPACKED, folder)
+    # Guest configurations are compressed inside their files.
+    files = [folder / node / f"{source}.out" for node, source in sources if source == _PACKED]
+    limits.require_at_most(sum(map(limits.size_of, files)), limits.MAX_CONFIGS, f"{_PACKED}.out in {folder}")
+    size += limits.unpacked_size(limits.read(file).partition(b"\n")[2] for file in files)
+    limits.require_at_most(size, limits.MAX_UNPACKED, f"the unpacked size of {folder}")
+
+
+def error_frame(error: NodeError) -> dict[str, Any]:
+    """Serialize *error* as a JSON object."""
+    frame: dict[str, Any] = {"kind": type(error).__name__, "message": error.message, "hint": error.hint}
+    if isinstance(error, Unreachable):
+        frame |= {"reason": error.reason.value, "tried": list(error.tried)}
+    if isinstance(error, TimedOut):
+        frame["seconds"] = error.seconds
+    return frame
+
+
+def error_from_frame(name: str, frame: dict[str, Any]) -> NodeError:
+    """Rebuild the error that :func:`error_frame` serialized as *frame*."""
+    message, hint = str(frame["message"]), str(frame["hint"])
+    if frame["kind"] == "Unreachable":
+        tried = tuple(str(route) for route in frame["tried"])
+        return Unreachable(name, message, reason=UnreachableReason(frame["reason"]), tried=tried, hint=hint)
+    if frame["kind"] == "TimedOut":
+        return TimedOut(name, message, seconds=float(frame["seconds"]), hint=hint)
+    kind = ProcessingFailure if frame["kind"] == "ProcessingFailure" else OutcomeUnknown
+    return kind(name, message, hint=hint)

@@ -1,0 +1,1 @@
+"""What runs leave on a node: the lease, detached tasks and the shutdown marker."""

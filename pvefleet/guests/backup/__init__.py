@@ -1,0 +1,1 @@
+"""The backups of guests, and restored guests: holds, restore tests and second sites."""

@@ -1,0 +1,169 @@
+"""Hold guests whose disks are not verified, and release them.
+
+Nothing acts on a held guest by itself: its HA resource is ``ignored``, ``onboot`` is off, its replication jobs are
+disabled, and backup jobs omit it. The previous values are recorded in /etc/pve, so any workstation can put them back.
+A hold neither stops a running guest nor interrupts a running replication or backup.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from functools import partial
+
+from pvefleet.cluster.cluster_health import is_pmxcfs_writable
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
+from pvefleet.core.formatting import listed
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.targets import guest_targets
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.held import HELD_GUESTS, RECORD, HeldGuest
+from pvefleet.facts.pve.ha import HA
+from pvefleet.guests.backup.hold_findings import held_guests as held_guests
+from pvefleet.guests.backup.hold_program import LOCKS
+from pvefleet.guests.placement.replica_fit import reenabling_loses_no_data
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.node_runtime.programs import python_program
+
+READS = frozenset({HELD_GUESTS})
+KEEP_HA = "ha"
+"""In the *keep* of a release: leave the HA resource ``ignored``."""
+_COMMAND_TIMEOUT = 110.0
+"""Less than the 120 s after which a cluster lock expires."""
+_UNREAD = unmet(f"{RECORD} could not be read")
+
+
+@dataclass(frozen=True, slots=True)
+class HeldFor:
+    """The other cluster for which guests are held.
+
+    Attributes:
+        taken: when the backup was taken from which the guest is restored; 0 if the guests are shut down instead.
+        onboot: the release sets ``onboot``, although the guest has no such setting yet.
+        is_stopped: the guests are off, so the hold records the current time as that of their last write.
+    """
+
+    name: str
+    taken: int = 0
+    onboot: bool = False
+    is_stopped: bool = True
+
+
+def _record_on(facts: ClusterFacts, node: str) -> Mapping[int, HeldGuest] | None:
+    return next((member[HELD_GUESTS].value for member in facts.responding_nodes if member.name == node), None)
+
+
+def are_held(facts: ClusterFacts, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
+    """Check that the copy of /etc/pve on *node* records a complete hold for these guests, last made *by* if given."""
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    pending = [vmid for vmid in vmids if vmid not in held or not held[vmid].complete or by not in ("", held[vmid].by)]
+    return unmet(f"no hold is recorded for {format_vmids(pending)}") if pending else MET
+
+
+def are_held_for(facts: ClusterFacts, *, node: str, vmids: Sequence[int], site: HeldFor) -> Verdict:
+    """Check that the copy of /etc/pve on *node* records that these guests are held for *site*."""
+    held = _record_on(facts, node) or {}
+    recorded = {
+        vmid: (guest.site, guest.data_time if guest.from_backup else 0, bool(guest.data_time))
+        for vmid, guest in held.items()
+    }
+    pending = [vmid for vmid in vmids if recorded.get(vmid) != (site.name, site.taken, site.is_stopped)]
+    return unmet(f"no hold for {site.name} is recorded for {format_vmids(pending)}") if pending else MET
+
+
+def are_released(facts: ClusterFacts, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
+    """Check that the copy of /etc/pve on *node* records no hold for these guests, except for *keep*."""
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    pending = [vmid for vmid in vmids if vmid in held and not _holds_only(held[vmid], keep)]
+    return unmet(f"a hold is still recorded for {format_vmids(pending)}") if pending else MET
+
+
+def _holds_only(guest: HeldGuest, keep: Sequence[str]) -> bool:
+    parts = {*guest.replication_jobs, *([KEEP_HA] if guest.ha_state else [])}
+    return guest.released and bool(parts) and parts <= set(keep) and not (guest.onboot or guest.backup_jobs)
+
+
+def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
+    """Check that the CRM has dropped these guests. Until then, an LRM may still start them."""
+    ha = build_ha_model(facts, membership(facts))
+    if ha.resources is None or ha.files is None or ha.files.manager.problem:
+        return unmet("the HA configuration (/etc/pve/ha) could not be read")
+    managed = {*ha.services, *(sid for sid, resource in ha.resources.items() if resource.state != "ignored")}
+    pending = [vmid for vmid in vmids if f"vm:{vmid}" in managed or f"ct:{vmid}" in managed]
+    return unmet(f"HA still manages {format_vmids(pending)}") if pending else MET
+
+
+def release_loses_no_data(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+    """Check the replication jobs that the release of a guest enables. *facts* must also hold the replicas."""
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    return reenabling_loses_no_data(facts, jobs=held[vmid].replication_jobs if vmid in held else ())
+
+
+def _argv(action: str, detail: str, vmids: Sequence[int]) -> tuple[str, ...]:
+    program = python_program("pvefleet.guests.backup.hold_program")
+    return ("python3", "-I", "-S", "-c", program, "/etc/pve", action, detail, *map(str, vmids))
+
+
+def hold_command(node: str, vmids: Sequence[int], *, by: str, site: HeldFor | None = None) -> Command:
+    """Return the command that holds guests of any node. It can be repeated, and keeps the values recorded first."""
+    note = f"disable HA, onboot, replication and backups of {format_vmids(vmids)} (a pool's backup job as a whole)"
+    detail = f"{by} {json.dumps(asdict(site))}" if site else by
+    return Command(node, _argv("hold", detail, vmids), _COMMAND_TIMEOUT, note=note)
+
+
+def release_command(node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Command:
+    """Return the command that releases guests. It skips guests that are not held."""
+    note = f"put back the HA state, onboot, replication and backup jobs of {format_vmids(vmids)}"
+    note += f", except {listed(keep)}" if keep else ""
+    return Command(node, _argv("release", " ".join(keep), vmids), _COMMAND_TIMEOUT, note=note)
+
+
+def hold_step(
+    node: str, vmids: Sequence[int], *, id: str, by: str, gate: Sequence[Check] = (), site: HeldFor | None = None
+) -> Step:
+    """Return the step that holds guests through the quorate *node*, and waits until HA has dropped them.
+
+    *by* is the procedure's name. A guest needs no configuration to be held.
+    """
+    for_site = (partial(are_held_for, node=node, vmids=vmids, site=site),) if site else ()
+    return Step(
+        id=id,
+        title=f"disable HA, onboot, replication and backups of {format_vmids(vmids)}",
+        reads=READS | {HA},
+        gate=(partial(is_pmxcfs_writable, node=node), *gate),
+        act=(hold_command(node, vmids, by=by, site=site),),
+        targets=guest_targets(vmids),
+        done=(partial(are_held, node=node, vmids=vmids, by=by), *for_site, partial(are_ignored_by_ha, vmids=vmids)),
+        timeout=180.0,
+        trust_journal=True,
+        cfs_locks=LOCKS,
+    )
+
+
+def release_step(
+    node: str, vmids: Sequence[int], *, id: str, gate: Sequence[Check] = (), keep: Sequence[str] = ()
+) -> Step:
+    """Return the step that releases guests through the quorate *node*. HA then starts those that it should run.
+
+    *keep* has :data:`KEEP_HA` and the IDs of replication jobs that stay held.
+    """
+    return Step(
+        id=id,
+        title=f"restore HA, onboot, replication and backups of {format_vmids(vmids)}",
+        reads=READS,
+        gate=(partial(is_pmxcfs_writable, node=node), *gate),
+        act=(release_command(node, vmids, keep),),
+        targets=guest_targets(vmids),
+        done=(partial(are_released, node=node, vmids=vmids, keep=keep),),
+        timeout=20.0,
+        cfs_locks=LOCKS,
+    )

@@ -1,0 +1,1 @@
+"""Stale guest locks: their kinds, their findings and their removal."""

@@ -1,0 +1,217 @@
+"""The volumes of a migrating guest: which of them block the migration, and how the others are sent.
+
+This is part of :mod:`pvefleet.guests.placement.node_fit`. Local disks are migrated from any storage, unless they are
+tied to their node by a host path or based on another guest's disk. Volumes that only a snapshot or a pending change
+refers to must be migrated too.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+
+from parsers.guest_conf import GuestConf, Options
+from parsers.storage_cfg import Storage
+from pvefleet.core.program import PROGRAM
+from pvefleet.guests.placement.fit import Doubt, Need, Obstacle
+from pvefleet.guests.placement.target_node import TargetNode
+from pvefleet.guests.replicas.coverage import FALSE_VALUES, REPLICABLE, dataset_of, is_shared, split_properties
+from pvefleet.guests.replicas.state import bytes_of
+
+_DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")
+_BASE = re.compile(r":(?:[0-9]+/)?((?:base|basevol)-[0-9]+-[^/]+)/")
+"""The template's base volume, which precedes a linked clone's own volume in its name."""
+_OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-")
+_CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit")
+_MIGRATABLE_TYPES = frozenset({"dir", "btrfs", "zfspool", "lvmthin", "lvm"})
+"""The types of local storage whose volumes can be migrated."""
+
+
+@dataclass(frozen=True, slots=True)
+class MigratingGuest:
+    """A guest that is to be migrated, the replication job that leads to its target, and its linked clones."""
+
+    vmid: int
+    type: str
+    conf: GuestConf
+    running: bool
+    job: str = ""
+    clones: tuple[int, ...] = ()
+
+
+@dataclass(slots=True)
+class _Volume:
+    """A volume, combined from all references to it in a configuration.
+
+    Attributes:
+        key: the first option that refers to the volume.
+        is_cdrom: every reference is a CD-ROM.
+        shared, replicated: at least one reference has this property.
+        attached: the current configuration refers to it, and not only a snapshot or a pending change.
+        is_ram_state: the volume holds a RAM state.
+        snapshots: the snapshots that refer to it.
+    """
+
+    name: str
+    key: str
+    is_cdrom: bool = True
+    shared: bool = False
+    replicated: bool = False
+    attached: bool = False
+    is_ram_state: bool = False
+    snapshots: list[str] = field(default_factory=list)
+
+    def obstacle(self, why: str, need: Need) -> Obstacle | None:
+        """Return the obstacle, or None if *why* is empty. If only snapshots refer to the volume, they are the cause."""
+        if not why:
+            return None
+        return Obstacle(why, Need.SNAPSHOT if self.snapshots and not self.attached else need, (self.key,))
+
+
+def volume_reasons(
+    guest: MigratingGuest, storages: Mapping[str, Storage], target: TargetNode
+) -> Iterator[Obstacle | Doubt]:
+    """Yield the volumes for which ``qm migrate`` or ``pct migrate`` would refuse the guest."""
+    for volume in _volumes(guest.conf):
+        if obstacle := _obstacle(guest, volume, storages, target):
+            yield obstacle
+        elif target.storages is None and volume.name.partition(":")[0] in storages:
+            yield Doubt(target.name, "pvesm status")
+
+
+def cloned_from(conf: GuestConf) -> frozenset[int]:
+    """Return the templates of which the guest's disks are linked clones."""
+    found = (_BASE.search(value) for key, value in conf.options if _is_drive(key))
+    return frozenset(int(base[1].split("-")[1]) for base in found if base)
+
+
+def sent_by_zfs(guest: MigratingGuest, storages: Mapping[str, Storage]) -> Iterator[str]:
+    """Yield the datasets that are migrated with ``zfs send``, which excludes the disks that QEMU mirrors itself."""
+    for volume in _volumes(guest.conf):
+        storage = storages.get(volume.name.partition(":")[0])
+        if storage is None or storage.type != REPLICABLE or is_shared(storage):
+            continue
+        generated = volume.key == "tpmstate0" or volume.is_cdrom
+        live = guest.type == "qemu" and guest.running and volume.attached and not generated
+        if not live or (guest.job and volume.replicated):
+            yield dataset_of(volume.name, storages)
+
+
+def fully_copied_disks(conf: GuestConf, storages: Mapping[str, Storage]) -> Iterator[tuple[str, int]]:
+    """Yield the storage and the maximum size in bytes of each local disk on a file or LVM storage."""
+    for key, value in conf.options:
+        first, properties = split_properties(value)
+        storage = storages.get(first.partition(":")[0])
+        if not _is_drive(key) or storage is None or is_shared(storage) or storage.type == REPLICABLE:
+            continue
+        if properties.get("media") != "cdrom":
+            yield storage.id, bytes_of(properties.get("size", "")) or 0
+
+
+def _volumes(conf: GuestConf) -> Iterator[_Volume]:
+    """Return each volume that any section of the configuration refers to, once."""
+    found: dict[str, _Volume] = {}
+    _add(found, conf.options, attached=True)
+    _add(found, conf.pending)
+    for snapshot in conf.snapshots:
+        _add(found, snapshot.options, snapshot=snapshot.name)
+    return iter(found.values())
+
+
+def _add(found: dict[str, _Volume], options: Options, *, attached: bool = False, snapshot: str = "") -> None:
+    for key, value in options:
+        if not _is_drive(key):
+            continue
+        first, properties = split_properties(value)
+        name = first.removeprefix("volume=").removeprefix("file=")
+        volume = found.setdefault(name, _Volume(name, f"{key} of snapshot {snapshot}" if snapshot else key))
+        volume.is_cdrom &= properties.get("media") == "cdrom"
+        volume.shared |= properties.get("shared", "0").lower() not in FALSE_VALUES
+        volume.replicated |= properties.get("replicate", "1").lower() not in FALSE_VALUES
+        volume.attached |= attached
+        volume.is_ram_state |= key == "vmstate"
+        if snapshot:
+            volume.snapshots.append(snapshot)
+
+
+@lru_cache(maxsize=1024)
+def _is_drive(key: str) -> bool:
+    return _DRIVE.fullmatch(key) is not None
+
+
+def _obstacle(
+    guest: MigratingGuest, volume: _Volume, storages: Mapping[str, Storage], target: TargetNode
+) -> Obstacle | None:
+    """Return why a volume blocks the migration, or None if it does not."""
+    key, name = volume.key, volume.name
+    eject = f"; eject it: qm set {guest.vmid} --{key} none,media=cdrom" if volume.attached else ""
+    if name.startswith("/"):
+        bound = not volume.shared and (guest.type == "qemu" or volume.attached)
+        if bound:
+            return volume.obstacle(f"{key} uses the host path {name}", Need.HOST_PATH)
+        return volume.obstacle(_replication_obstacle(guest, volume, name), Need.OTHER)
+    if name == "cdrom":
+        return volume.obstacle(f"{key} uses the disc in the host's CD/DVD drive{eject}", Need.MEDIUM)
+    storage = storages.get(name.partition(":")[0])
+    if storage is None:
+        return None
+    if target.storages is not None and storage.id not in target.storages:
+        why = f"{key} is on storage {storage.id}, which is not active on {target.name}"
+        return Obstacle(why, Need.STORAGE, (storage.id,))
+    if is_shared(storage):
+        return None
+    if volume.is_cdrom and not _CLOUD_INIT.search(name):
+        return volume.obstacle(f"{key} holds an ISO image on local storage, which blocks migration{eject}", Need.MEDIUM)
+    if why := _local_obstacle(guest, volume, storage):
+        return volume.obstacle(why, Need.LOCAL_DISK)
+    if volume.is_cdrom or volume.is_ram_state:
+        return None
+    need = Need.SNAPSHOT if volume.snapshots else Need.LOCAL_DISK
+    return volume.obstacle(_snapshot_obstacle(guest, volume, storage, target.name), need)
+
+
+def _local_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage) -> str:
+    """Return why a volume on local storage cannot be migrated, apart from its snapshots, or an empty string."""
+    key, name, kind = volume.key, volume.name, storage.type
+    if kind not in _MIGRATABLE_TYPES:
+        return f"disk {key} is on storage {storage.id}, whose type {kind} does not support migration"
+    if base := _BASE.search(name):
+        return f"disk {key} is a linked clone of {base[1]} and cannot be migrated without this base image"
+    if volume.is_cdrom or volume.is_ram_state:
+        return ""
+    owner = _OWNER.match(name.rpartition("/")[2].rpartition(":")[2])
+    if owner and int(owner[1]) != guest.vmid:
+        return f"disk {key} belongs to guest {owner[1]}"
+    if guest.clones:
+        return f"the template has linked clones on local storage: {', '.join(map(str, guest.clones))}"
+    return _replication_obstacle(guest, volume, storage.id) if kind != REPLICABLE else ""
+
+
+def _snapshot_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
+    """Return why a volume's snapshots or its qcow2 format block the migration, or an empty string."""
+    key, kind, qcow2 = volume.key, storage.type, volume.name.endswith(".qcow2")
+    copied_in_full = not (guest.job and volume.replicated and kind == REPLICABLE)
+    if volume.snapshots and guest.type == "qemu" and guest.running and copied_in_full:
+        alternative = (
+            f", or replicate it: {PROGRAM} replication.create {guest.vmid} {target}" if kind == REPLICABLE else ""
+        )
+        return f"local disk {key} has snapshots, which blocks live migration; shut down the VM first{alternative}"
+    chain = (storage.get("snapshot-as-volume-chain") or "0").lower() not in FALSE_VALUES
+    kept = kind in (REPLICABLE, "btrfs") or (guest.type == "qemu" and qcow2 and not chain)
+    if volume.snapshots and not kept:
+        return f"disk {key} has snapshots, which cannot be migrated from storage {storage.id}"
+    if kind == "lvm" and qcow2 and not (guest.running and volume.attached):
+        return f"disk {key} is qcow2 on LVM, which can only be migrated while attached to a running VM"
+    return ""
+
+
+def _replication_obstacle(guest: MigratingGuest, volume: _Volume, where: str) -> str:
+    """Return an obstacle if the volume makes the replication run fail with which the migration begins."""
+    if not (guest.job and volume.replicated):
+        return ""
+    return (
+        f"disk {volume.key} is on {where}, which is not ZFS, so replication job {guest.job} fails; exclude the disk "
+        "with replicate=0"
+    )

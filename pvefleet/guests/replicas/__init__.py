@@ -1,0 +1,1 @@
+"""What the features share about replication: jobs, replicas and unreplicated data."""

@@ -1,0 +1,345 @@
+"""Check how well replication covers the guests.
+
+The findings are about guests without a replica, excluded volumes, volumes that block replication, and nodes that HA may
+choose although they have no replica. They are based on the guest configurations, storage.cfg and the HA files. A guest
+whose configuration was not read is skipped.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache
+
+from parsers.guest_conf import GuestConf, GuestSnapshot
+from parsers.replication_cfg import ReplicationJob
+from parsers.storage_cfg import Storage
+from pvefleet.cluster.ha_model import HaModel
+from pvefleet.core.advice import pvefleet_step, remark
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
+from pvefleet.findings.replication import (
+    HA_NODE_WITHOUT_REPLICA,
+    NOT_REPLICATED,
+    VOLUME_EXCLUDED,
+    VOLUME_NOT_REPLICABLE,
+)
+from pvefleet.guests.replicas.model import ReplicationView
+
+_VOLUME_KEY = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs)")
+_CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit(?:\.[a-z0-9]+)?$")
+_OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
+_SHARED_TYPES = frozenset(
+    {"nfs", "cifs", "cephfs", "rbd", "iscsi", "iscsidirect", "glusterfs", "pbs", "zfs", "drbd", "esxi"}
+)
+"""Storage types that are always shared. Other types are shared only if storage.cfg sets ``shared``."""
+REPLICABLE = "zfspool"
+_IMPLICIT = "local"
+"""The storage that exists even if storage.cfg does not list it."""
+_PENDING = "the pending changes"
+FALSE_VALUES = frozenset({"0", "no", "off", "false"})
+
+
+def is_shared(storage: Storage) -> bool:
+    """Return whether a storage has the same content on every node that uses it."""
+    return bool(storage.shared) or storage.type in _SHARED_TYPES
+
+
+@dataclass(frozen=True, slots=True)
+class Volume:
+    """A guest volume that is not on shared storage.
+
+    Attributes:
+        key: the option that refers to it: ``scsi0``, or ``scsi0 of SNAPSHOT``.
+        name: the name in the configuration, such as ``local-zfs:vm-100-disk-0``; a path for a device or directory.
+        replicable: the volume is on ZFS.
+        excluded: the option has ``replicate=0``.
+        size: the size in the option, such as ``32G``; empty if there is none.
+        missing_storage: the volume's storage, if storage.cfg does not define it.
+    """
+
+    key: str
+    name: str
+    replicable: bool
+    excluded: bool
+    size: str = ""
+    missing_storage: str = ""
+
+    @property
+    def snapshot(self) -> str:
+        """The snapshot that refers to the volume; empty if the configuration itself does."""
+        place = self.key.partition(" of ")[2]
+        return "" if place == _PENDING else place
+
+
+def replicated_volumes(vmid: int, conf: GuestConf, storages: Mapping[str, Storage]) -> tuple[Volume, ...]:
+    """Return the volumes that a replication run considers for the guest, each once.
+
+    Proxmox VE includes the volumes of snapshots, pending changes and unused entries. A volume is excluded only if every
+    reference to it has ``replicate=0``. A volume on a storage that does not exist makes the run fail.
+    """
+    found: dict[str, Volume] = {}
+    in_force: set[str] = set()
+    for place, (key, value) in _mentions(conf):
+        volume = _replicated(f"{key} of {place}" if place else key, value, storages)
+        if volume is None or _owner(volume.name) not in (None, vmid):
+            continue
+        in_force.update(() if place else (volume.name,))
+        before = found.setdefault(volume.name, volume)
+        if before.excluded and not volume.excluded:
+            found[volume.name] = replace(before, excluded=False)
+    # A volume that is excluded and not in use is irrelevant.
+    return tuple(volume for volume in found.values() if volume.name in in_force or not volume.excluded)
+
+
+def is_excluded(vmid: int, conf: GuestConf, volume: Volume, storages: Mapping[str, Storage]) -> bool:
+    """Return whether a volume with ``replicate=0`` is really excluded. A snapshot without that flag includes it."""
+    return any(
+        candidate.name == volume.name and candidate.excluded for candidate in replicated_volumes(vmid, conf, storages)
+    )
+
+
+def _mentions(conf: GuestConf) -> Iterator[tuple[str, tuple[str, str]]]:
+    """Yield the options that may refer to a volume, with their section. Identical options are yielded once."""
+    seen = set(conf.options)
+    sections = [("", conf.options)]
+    # Proxmox VE ignores the pending changes of containers, which are recognized by their rootfs.
+    if conf.pending and all(key != "rootfs" for key, _ in conf.options):
+        sections.append((_PENDING, conf.pending))
+    sections += [(snapshot.name, snapshot.options) for snapshot in conf.snapshots]
+    for place, options in sections:
+        for option in options if not place else sorted(set(options) - seen):
+            if option[0] == "vmstate" or is_volume(option[0]):
+                yield place, option
+        seen.update(options)
+
+
+def _owner(name: str) -> int | None:
+    """Return the VMID in a volume's name, or None if it has none."""
+    match = _OWNER.search(name)
+    return int(match[1]) if match else None
+
+
+def local_disks(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage]) -> Iterator[Volume]:
+    """Yield the local volumes of a configuration or snapshot.
+
+    CD-ROMs, cloud-init images and volumes on a storage that storage.cfg does not define are skipped.
+    """
+    for key, value in conf.options:
+        if is_volume(key) and (volume := volume_of(key, value, storages)) is not None:
+            yield volume
+
+
+@lru_cache(maxsize=1024)
+def is_volume(key: str) -> bool:
+    """Return whether an option can refer to a volume: a disk, a CD-ROM or an unused disk."""
+    return _VOLUME_KEY.fullmatch(key) is not None
+
+
+def dataset_of(volume: str, storages: Mapping[str, Storage]) -> str:
+    """Return a ZFS volume's dataset, which is the same on every node, without the base volume of a linked clone."""
+    storage, _, name = volume.partition(":")
+    return f"{storages[storage].get('pool') or ''}/{name.rpartition('/')[2]}"
+
+
+def split_properties(value: str) -> tuple[str, Mapping[str, str]]:
+    """Split an option's value into its first item, which may have no key, and the other items by key."""
+    first, _, rest = value.partition(",")
+    return first, _parse_properties(rest)
+
+
+def disk_volumes(conf: GuestConf) -> Iterator[str]:
+    """Yield the volume ID or host path of each attached disk and mount point."""
+    for key, value in conf.options:
+        if is_volume(key) and not key.startswith(("unused", "vmstate")) and "media=cdrom" not in value:
+            yield first_volume(value)
+
+
+def first_volume(value: str) -> str:
+    """Return the volume, ISO image or path at the start of a disk option's value."""
+    return value.partition(",")[0].removeprefix("volume=").removeprefix("file=")
+
+
+@lru_cache(maxsize=1024)
+def _parse_properties(rest: str) -> Mapping[str, str]:
+    """Parse the items after the first one. Cached, because thousands of guests share a few values."""
+    return dict([part.partition("=")[::2] for part in rest.split(",")]) if rest else {}
+
+
+def volume_of(key: str, value: str, storages: Mapping[str, Storage]) -> Volume | None:
+    """Return the volume of an option if it exists only on the guest's own node, otherwise None."""
+    volume = _replicated(key, value, storages)
+    if volume is not None and volume.name.startswith("/"):
+        return None if split_properties(value)[1].get("shared", "0").lower() not in FALSE_VALUES else volume
+    return volume if volume is not None and volume.name.partition(":")[0] in storages else None
+
+
+def _replicated(key: str, value: str, storages: Mapping[str, Storage]) -> Volume | None:
+    """Return the volume that replication must copy or exclude; None for CD-ROMs and shared storage."""
+    name, options = first_volume(value), split_properties(value)[1]
+    if name == "none" or options.get("media") == "cdrom" or ("cloudinit" in name and _CLOUD_INIT.search(name)):
+        return None
+    place = name.partition(":")[0]
+    storage = storages.get(place)
+    if storage is not None and is_shared(storage):
+        return None
+    left_out = options.get("replicate", "1").lower() in FALSE_VALUES
+    replicable = storage is not None and storage.type == REPLICABLE
+    missing = "" if storage is not None or name.startswith("/") or place == _IMPLICIT else place
+    return Volume(key, name, replicable, left_out, options.get("size", ""), missing)
+
+
+def coverage_findings(
+    view: ReplicationView, ha: HaModel | None, allowed_nodes: Mapping[str, frozenset[str]], subject: str
+) -> Iterator[Finding]:
+    """Yield the findings about missing or incomplete replicas.
+
+    Args:
+        allowed_nodes: the nodes to which HA restricts each resource, by service ID.
+        subject: the subject of a finding about several guests, which is the cluster's name.
+    """
+    if view.storages is None or view.file is None:
+        return
+    jobs: dict[int, list[ReplicationJob]] = defaultdict(list)
+    for job in view.jobs:
+        if job.remove_job is None:
+            jobs[job.guest].append(job)
+    volumes = {vmid: replicated_volumes(vmid, conf, view.storages) for vmid, conf in view.configs.items()}
+    for vmid in jobs:
+        yield from volume_findings(view, vmid, [job.id for job in jobs[vmid]], volumes.get(vmid, ()))
+    if jobs:
+        yield from _unreplicated_findings(view, frozenset(jobs), volumes, subject)
+    if ha is not None:
+        yield from _ha_findings(view, ha, allowed_nodes, jobs, volumes)
+
+
+def volume_findings(
+    view: ReplicationView, vmid: int, jobs: Sequence[str], volumes: tuple[Volume, ...]
+) -> Iterator[Finding]:
+    """Yield findings for the volumes that make every run of the guest's jobs fail, and for excluded volumes."""
+    names, node = ", ".join(jobs), view.node_of(vmid)
+    blocking = [volume for volume in volumes if not volume.replicable and not volume.excluded]
+    if blocking:
+        evidence = [
+            f"{volume.key}: {volume.name}"
+            + (f"; storage {volume.missing_storage} does not exist" if volume.missing_storage else "")
+            for volume in blocking
+        ]
+        message = f"guest {vmid} (job {names}) has volumes that cannot be replicated because they are not on local ZFS"
+        snapshot = blocking[0].snapshot
+        delete = pvefleet_step("Delete the snapshot", f"pvefleet snapshot.delete {{subject}} {snapshot}")
+        fix = (remark("Only a snapshot refers to the volume"), delete) if snapshot else ()
+        change = _move_command(view, vmid, blocking[0]) or config_command(view, vmid)
+        yield VOLUME_NOT_REPLICABLE.finding(str(vmid), message, evidence, fix=fix, node=node, change=change)
+    left_out = [volume for volume in volumes if volume.excluded]
+    if left_out:
+        evidence = [f"{volume.key}: {volume.name}, replicate=0" for volume in left_out]
+        message = f"guest {vmid} (job {names}) has volumes that are excluded from replication"
+        yield VOLUME_EXCLUDED.finding(str(vmid), message, evidence, node=node, change=config_command(view, vmid))
+
+
+def config_command(view: ReplicationView, vmid: int) -> tuple[str, ...]:
+    """Return the command that shows a guest's configuration on its node."""
+    return ("pct" if _is_container(view, vmid) else "qm"), "config", str(vmid)
+
+
+def _move_command(view: ReplicationView, vmid: int, volume: Volume) -> tuple[str, ...]:
+    """Return the command that moves a volume to ZFS; empty if it cannot be moved or no ZFS storage is known."""
+    pools = (
+        storage.id
+        for storage in (view.storages or {}).values()
+        if storage.type == REPLICABLE
+        and not storage.disabled
+        and (not storage.nodes or view.node_of(vmid) in storage.nodes)
+    )
+    pool, in_use = next(pools, ""), volume.key.isalnum() and not volume.key.startswith("unused")
+    if not pool or volume.missing_storage or not in_use:
+        return ()
+    move = ("pct", "move-volume") if _is_container(view, vmid) else ("qm", "disk", "move")
+    # Delete the source, because it would still block replication as an unused disk.
+    return *move, str(vmid), volume.key, pool, "--delete", "1"
+
+
+def _is_container(view: ReplicationView, vmid: int) -> bool:
+    return (view.guests or {}).get(vmid, ("", ""))[1] == "lxc"
+
+
+def _unreplicated_findings(
+    view: ReplicationView, replicated: frozenset[int], volumes: Mapping[int, tuple[Volume, ...]], subject: str
+) -> Iterator[Finding]:
+    """Yield a finding for the guests that could be replicated but have no job. Used only if other guests have jobs."""
+    unreplicated: list[int] = []
+    for vmid in sorted(volumes):
+        template = (view.configs[vmid].get("template") or "0") not in FALSE_VALUES
+        copied = any(volume.replicable and not volume.excluded for volume in volumes[vmid])
+        if copied and vmid not in replicated and not template and (view.guests is None or vmid in view.guests):
+            unreplicated.append(vmid)
+    if unreplicated:
+        message = f"no replication job for {count(len(unreplicated), 'guest')} on local ZFS"
+        evidence = [
+            f"{vmid} {view.names.get(vmid, '')}".rstrip() + (f" on {view.node_of(vmid)}" if view.guests else "")
+            for vmid in unreplicated
+        ]
+        guest, target = next(
+            ((vmid, to) for vmid in unreplicated if (to := replica_target(view, vmid, volumes[vmid]))),
+            (unreplicated[0], ""),
+        )
+        fix = (
+            ()
+            if target
+            else (
+                remark("No other reachable node has this storage"),
+                pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
+            )
+        )
+        yield NOT_REPLICATED.finding(
+            subject, message, evidence, fix=fix, affected=unreplicated, guest=guest, node=target
+        )
+
+
+def replica_target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]) -> str:
+    """Return a node that has the storages for the guest's replicas, or an empty string if none is known.
+
+    Nodes that are already replication targets are preferred.
+    """
+    storages = [(view.storages or {})[volume.name.partition(":")[0]] for volume in volumes if volume.replicable]
+    pools = {(storage.get("pool") or "").partition("/")[0] for storage in storages}
+    nodes = [
+        owner.name
+        for owner in view.owners.values()
+        if owner.name != view.node_of(vmid)
+        and pools <= (owner.disks or frozenset())
+        and all(not storage.nodes or owner.name in storage.nodes for storage in storages)
+    ]
+    # A job that is still being removed blocks a new job to the same node.
+    nodes = [name for name in nodes if not any(job.guest == vmid and job.target == name for job in view.jobs)]
+    used = {job.target for job in view.jobs}
+    return min(nodes, key=lambda name: (name not in used, name), default="")
+
+
+def _ha_findings(
+    view: ReplicationView,
+    ha: HaModel,
+    held: Mapping[str, frozenset[str]],
+    jobs: Mapping[int, list[ReplicationJob]],
+    volumes: Mapping[int, tuple[Volume, ...]],
+) -> Iterator[Finding]:
+    for sid, resource in (ha.resources or {}).items():
+        vmid = resource.vmid
+        owner, allowed = view.node_of(vmid), held.get(sid, view.nodes)
+        if resource.state in ("ignored", "disabled") or vmid not in jobs or not volumes.get(vmid):
+            continue
+        if not owner or allowed is None:
+            continue
+        # Until the scheduler reverses a job after a recovery, its replica is on the node that it names as the source.
+        copies = {job.source if job.source and job.target == owner else job.target for job in jobs[vmid]}
+        empty = sorted(allowed - copies - {owner})
+        if empty:
+            message = f"HA may move {sid} to a node that has no replica of its disks: {', '.join(empty)}"
+            evidence = [f"{sid} is replicated to {', '.join(sorted(copies))}"]
+            evidence += [f"HA may start {sid} on {', '.join(sorted(allowed))}"]
+            # Prefer a node that has responded, because it can receive the replica now.
+            node = next((name for name in empty if name in view.owners), empty[0])
+            yield HA_NODE_WITHOUT_REPLICA.finding(sid, message, evidence, guest=vmid, node=node)

@@ -1,0 +1,213 @@
+"""A combined view of replication: the authoritative copy of the jobs, and each owner's job state and clock."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from parsers.guest_conf import GuestConf
+from parsers.replication_cfg import ReplicationJob
+from parsers.replication_state import ReplicationState
+from parsers.storage_cfg import Storage
+from pvefleet.cluster.membership import Membership
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.replication import HeldSnapshot, JobsFile, NodeZone
+from pvefleet.facts.observation import ProblemKind, Seen
+
+DEFAULT_SCHEDULE = "*/15"
+
+
+def schedule_of(job: ReplicationJob) -> str:
+    """Return the job's calendar event, or the default if it has none."""
+    return job.schedule or DEFAULT_SCHEDULE
+
+
+@dataclass(frozen=True, slots=True)
+class JobPlace:
+    """A job and its nodes: *owner* has the guest and runs the job, and *target* has the replica."""
+
+    job: str
+    owner: str
+    target: str
+
+    @property
+    def guest(self) -> int:
+        """The guest's VMID."""
+        return int(self.job.partition("-")[0])
+
+    @property
+    def key(self) -> tuple[int, str]:
+        """The key of the job's state on the owner: the VMID and the target."""
+        return self.guest, self.target
+
+
+@dataclass(frozen=True, slots=True)
+class Owner:
+    """A node that runs jobs, with its local replication state. None means that a value was not read.
+
+    Attributes:
+        clock: the node's Unix time.
+        zone: the time zone of its scheduler.
+        states, running: the state of its jobs, and the runs in progress, by guest and target.
+        logs: the last lines of each job's latest log.
+        members: the nodes in its corosync membership.
+        replication_snapshots: the replication snapshots in its pools, by dataset.
+        disks: the names of its pools and of the guest disks in them.
+        pool_states: the state of each imported pool.
+    """
+
+    name: str
+    clock: float
+    zone: NodeZone | None
+    states: Mapping[tuple[int, str], ReplicationState] | None
+    running: frozenset[tuple[int, str]] | None
+    logs: Mapping[str, tuple[str, ...]] | None
+    quorate: bool | None
+    members: frozenset[str] | None
+    replication_snapshots: Mapping[str, frozenset[str]] | None
+    disks: frozenset[str] | None = None
+    pool_states: Mapping[str, str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicationView:
+    """Replication according to one node's copy of replication.cfg. All node names are those of hosts.toml.
+
+    Attributes:
+        read_from: the node whose copy is used; empty if no copy was read.
+        clock: that node's Unix time.
+        file: that copy; None if no copy was read.
+        jobs: its jobs, sorted by guest and job number.
+        guests: the owner and type of each VMID; None if no guest list was read.
+        names, configs: by VMID, for the guests whose configuration was read.
+        storages: None if storage.cfg was not read.
+        owners: the nodes that were read, by name.
+        nodes: all known cluster nodes; None if no nodelist was read.
+        listed: the nodes in hosts.toml; all nodes if pvefleet runs locally on a node without hosts.toml.
+    """
+
+    read_from: str
+    clock: float
+    file: JobsFile | None
+    jobs: tuple[ReplicationJob, ...]
+    guests: Mapping[int, tuple[str, str]] | None
+    names: Mapping[int, str]
+    configs: Mapping[int, GuestConf]
+    storages: Mapping[str, Storage] | None
+    owners: Mapping[str, Owner]
+    nodes: frozenset[str] | None
+    listed: frozenset[str]
+
+    def node_of(self, guest: int) -> str:
+        """Return the guest's node, or an empty string if it is unknown."""
+        return (self.guests or {}).get(guest, ("", ""))[0]
+
+
+def replication_view(facts: ClusterFacts, members: Membership) -> ReplicationView:
+    """Return the view of replication. It has no jobs if no copy of replication.cfg was read."""
+    aliases = {node.pve_name: node.name for node in facts.nodes}
+    ordered = _nodes_by_authority(facts, members)
+    authority = next((node for node in ordered if node.replication and node.replication.jobs.value), None)
+    file = authority.replication.jobs.value if authority and authority.replication else None
+    jobs = tuple(_renamed(job, aliases) for job in file.jobs) if file else ()
+    configs = _configs(ordered)
+    peers = frozenset(peer.name for peer in members.peers)
+    return ReplicationView(
+        read_from=authority.name if authority else "",
+        clock=authority.replication.clock if authority and authority.replication else 0.0,
+        file=file,
+        jobs=tuple(sorted(jobs, key=lambda job: (job.guest, job.number))),
+        guests=_guests(ordered, aliases),
+        names={vmid: conf.get("name") or conf.get("hostname") or "" for vmid, conf in configs.items()},
+        configs=configs,
+        storages=_storages(ordered),
+        owners={
+            node.name: owner for node in facts.responding_nodes if (owner := _owner(node, members, aliases)) is not None
+        },
+        nodes=peers or None,
+        listed=frozenset(node.name for node in facts.nodes) | (peers if facts.here else frozenset()),
+    )
+
+
+def _nodes_by_authority(facts: ClusterFacts, members: Membership) -> tuple[NodeFacts, ...]:
+    """Return the responding nodes in order of authority, with the quorate partition first."""
+    rank = {name: number for number, part in enumerate(members.partitions) for name in part.viewers}
+    return tuple(sorted(facts.responding_nodes, key=lambda node: rank.get(node.name, len(rank))))
+
+
+def _renamed(job: ReplicationJob, aliases: Mapping[str, str]) -> ReplicationJob:
+    source = aliases.get(job.source, job.source) if job.source else None
+    target = aliases.get(job.target, job.target)
+    return job if (source, target) == (job.source, job.target) else replace(job, source=source, target=target)
+
+
+def _guests(ordered: tuple[NodeFacts, ...], aliases: Mapping[str, str]) -> Mapping[int, tuple[str, str]] | None:
+    owned = next((node.guests_owned.value for node in ordered if node.guests_owned.value), None)
+    if owned is None:
+        return None
+    return {guest.vmid: (aliases.get(guest.node, guest.node), guest.type) for guest in owned.guests}
+
+
+def _configs(ordered: tuple[NodeFacts, ...]) -> Mapping[int, GuestConf]:
+    """Return the configurations from the first node that read all, preceded by nodes that read only their own."""
+    found: dict[int, GuestConf] = {}
+    for node in ordered:
+        files = node.guests.files.value if node.guests else None
+        if files is None:
+            continue
+        for file in files.files:
+            if file.conf is not None:
+                found.setdefault(file.vmid, file.conf)
+        if files.everything:
+            break
+    return found
+
+
+def _storages(ordered: tuple[NodeFacts, ...]) -> Mapping[str, Storage] | None:
+    for node in ordered:
+        storages = node.replication.storages.value if node.replication else None
+        if storages is not None:
+            return {storage.id: storage for storage in storages}
+    return None
+
+
+def _owner(node: NodeFacts, members: Membership, aliases: Mapping[str, str]) -> Owner | None:
+    own = node.replication
+    if own is None:
+        return None
+    states = None
+    running = None
+    if own.states.value is not None:
+        states = {(state.guest, aliases.get(state.target, state.target)): state for state in own.states.value}
+        if own.running.value is not None:
+            alive = {(process.pid, process.started) for process in own.running.value}
+            running = frozenset(key for key, state in states.items() if (state.pid, state.ptime) in alive)
+    quorum = node.quorum.value
+    return Owner(
+        name=node.name,
+        clock=own.clock,
+        zone=own.zone.value,
+        states=states,
+        running=running,
+        logs={log.job: log.lines for log in own.logs.value} if own.logs.value is not None else None,
+        quorate=quorum.quorate if quorum else None,
+        members=frozenset(members.name_of(member.nodeid) for member in quorum.members) if quorum else None,
+        replication_snapshots=_by_dataset(own.held.value) if own.held.value is not None else None,
+        disks=frozenset() if has_no_zfs(own.disks) else own.disks.value,
+        pool_states=own.pool_states,
+    )
+
+
+def has_no_zfs(seen: Seen[Any]) -> bool:
+    """Return whether a node reports that it has no ZFS, and thus no ZFS disks. A missing program proves nothing."""
+    problem = seen.problem
+    return problem is not None and problem.kind is ProblemKind.ABSENT and "not found" not in problem.message
+
+
+def _by_dataset(held: tuple[HeldSnapshot, ...]) -> Mapping[str, frozenset[str]]:
+    found: defaultdict[str, list[str]] = defaultdict(list)
+    for snapshot in held:
+        found[snapshot.dataset].append(snapshot.name)
+    return {dataset: frozenset(names) for dataset, names in found.items()}

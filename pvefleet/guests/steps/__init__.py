@@ -1,0 +1,1 @@
+"""Building blocks of procedures: gates, lanes, the start and stop steps, and verification."""

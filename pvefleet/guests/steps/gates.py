@@ -1,0 +1,261 @@
+"""Checks that many procedures share: which node owns a guest, and where the guest is running.
+
+On a node that has just rejoined, ``/etc/pve`` is writable a few seconds before it has the cluster's content. The owner
+of a guest is therefore known only if all quorate nodes report the same one. A node whose pmxcfs is stopped or hung has
+no copy to report. It does not block a change on another node while a majority of the cluster can confirm the owner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Protocol
+
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core.formatting import listed
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.listing import GuestProcesses
+from pvefleet.facts.observation import ProblemKind
+from pvefleet.guests.steps.guest_marks import marked_guest
+
+
+class TargetedGuest(Protocol):
+    """A guest and the node that it is moved to or started on."""
+
+    @property
+    def vmid(self) -> int:
+        """The guest's ID."""
+
+    @property
+    def type(self) -> str:
+        """``qemu`` or ``lxc``."""
+
+    @property
+    def target(self) -> str:
+        """The node's name in hosts.toml."""
+
+
+def quorate_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
+    """Return the responding nodes of the quorate partition. Only their data is authoritative."""
+    main = membership(facts).main
+    return tuple(node for node in facts.responding_nodes if main and main.quorate and node.name in main.viewers)
+
+
+def eligible_target_nodes(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the nodes that can receive guests, HA or not: quorate, available to HA and not in maintenance."""
+    ha = build_ha_model(facts, membership(facts))
+    usable = set(ha.available_nodes or ()) - set(ha.manager.maintenance_requested if ha.manager else ())
+    return tuple(
+        node.name
+        for node in quorate_nodes(facts)
+        if node.name in usable and ha.node_states.get(node.name) != "maintenance"
+    )
+
+
+def unresponsive_members(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the members of the main partition that did not respond. They may run a guest or hold its replica."""
+    members = membership(facts)
+    heard = {node.name for node in facts.responding_nodes}
+    names = [members.name_of(nodeid) for nodeid in sorted(members.main.members)] if members.main else []
+    return tuple(name for name in names if name not in heard)
+
+
+def all_members_responded(facts: ClusterFacts, *, except_nodes: Collection[str]) -> Verdict:
+    """Check that every cluster member has responded, except for the nodes in *except_nodes*."""
+    unresponsive = [name for name in unresponsive_members(facts) if name not in except_nodes]
+    return unmet(f"cluster member {', '.join(unresponsive)} is unreachable") if unresponsive else MET
+
+
+def lacks_pmxcfs(node: NodeFacts) -> bool:
+    """Return whether the node's pmxcfs is stopped or hung."""
+    return node.pmxcfs.kind is ProblemKind.TIMED_OUT or (
+        node.pmxcfs.value is not None and not node.pmxcfs.value.mounted
+    )
+
+
+@cached_per_facts
+def ownership_sources(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
+    """Return the quorate nodes that must agree on the owners: those with pmxcfs if they have a majority, else all."""
+    quorate = quorate_nodes(facts)
+    working = tuple(node for node in quorate if not lacks_pmxcfs(node))
+    votes = {peer.name: peer.votes for peer in membership(facts).peers}
+    return working if 2 * sum(votes.get(node.name, 0) for node in working) > sum(votes.values()) else quorate
+
+
+def why_owners_are_unconfirmed(facts: ClusterFacts) -> str:
+    """Return why too few nodes have pmxcfs to confirm which node owns a guest, or an empty string."""
+    if names := ", ".join(node.name for node in ownership_sources(facts) if lacks_pmxcfs(node)):
+        return f"/etc/pve could not be read on {names}, and too few other nodes can confirm which node owns a guest"
+    return ""
+
+
+@cached_per_facts
+def guest_owners(facts: ClusterFacts) -> Mapping[int, str] | None:
+    """Return each guest's owner by its hosts.toml name; None unless all quorate nodes report the same owners."""
+    return _agreed_owners(facts, quorate_nodes(facts))
+
+
+@cached_per_facts
+def _confirmed_owners(facts: ClusterFacts) -> Mapping[int, str] | None:
+    return _agreed_owners(facts, ownership_sources(facts))
+
+
+def _owners_for_change_on(facts: ClusterFacts, node: str) -> Mapping[int, str] | None:
+    """Return the owners for a change on *node*. Other nodes may lack pmxcfs only if *node* itself confirms them."""
+    is_source = any(source.name == node for source in ownership_sources(facts))
+    return _confirmed_owners(facts) if is_source else guest_owners(facts)
+
+
+def _agreed_owners(facts: ClusterFacts, nodes: Sequence[NodeFacts]) -> Mapping[int, str] | None:
+    lists = [node.guests_owned.value for node in nodes]
+    # The version counter of a configuration is local to each node, so it is left out of the comparison.
+    reported = [
+        {guest.vmid: (guest.node, guest.type) for guest in owned.guests} for owned in lists if owned is not None
+    ]
+    if not reported or len(reported) < len(lists) or any(other != reported[0] for other in reported[1:]):
+        return None
+    aliases = {node.pve_name: node.name for node in facts.nodes}
+    return {vmid: aliases.get(node, node) for vmid, (node, _) in reported[0].items()}
+
+
+OWNERS_DISAGREE = unmet("the quorate nodes do not all report the same guest ownership")
+
+
+def _unknown_owners(facts: ClusterFacts, node: str) -> Verdict:
+    if any(member.name == node and lacks_pmxcfs(member) for member in facts.responding_nodes):
+        return unmet(f"/etc/pve on {node} could not be read")
+    return unmet(why) if (why := why_owners_are_unconfirmed(facts)) else OWNERS_DISAGREE
+
+
+def still_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+    """Check that *node* still owns all of these guests."""
+    known = _owners_for_change_on(facts, node)
+    if known is None:
+        return _unknown_owners(facts, node)
+    moved = [vmid for vmid in vmids if known.get(vmid) != node]
+    return unmet(f"{node} no longer owns {format_vmids(moved)}") if moved else MET
+
+
+def no_longer_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+    """Check that *node* no longer owns any of these guests, regardless of their new owner."""
+    known = _owners_for_change_on(facts, node)
+    if known is None:
+        return _unknown_owners(facts, node)
+    left = [vmid for vmid in vmids if known.get(vmid) == node]
+    return unmet(f"{node} still owns {format_vmids(left)}") if left else MET
+
+
+def nodes_running(nodes: Iterable[NodeFacts], vmid: int, kind: str = "") -> tuple[str, ...]:
+    """Return those *nodes* that are known to run the guest. Without *kind*, both a VM and a container count."""
+    return tuple(
+        node.name
+        for node in nodes
+        if node.guest_processes and (running := node.guest_processes.value) is not None
+        if any(vmid in running.of_type(guest_type) for guest_type in ((kind,) if kind else ("qemu", "lxc")))
+    )
+
+
+def runs_on_none_of(nodes: Sequence[NodeFacts], vmid: int, kind: str = "", *, except_node: str = "") -> Verdict:
+    """Check that the running guests of all *nodes* were read, and that only *except_node* may be running this guest.
+
+    A running instance fails permanently, even if another node was not read.
+    """
+    if others := [name for name in nodes_running(nodes, vmid, kind) if name != except_node]:
+        return failed_permanently(f"guest {vmid} is running on {others[0]}")
+    unread = [node.name for node in nodes if not node.guest_processes or node.guest_processes.value is None]
+    return unmet(f"the running guests on {unread[0]} could not be read") if unread else MET
+
+
+def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[TargetedGuest], previous_owner: str = "") -> Verdict:
+    """Check that no responding node other than its target is running one of these guests.
+
+    Hosts outside the cluster count, because a removed node may still run the guest. A step may wait for it to stop.
+    A guest that the node *previous_owner* still owns is skipped: that node may run it, and no other node starts it.
+    """
+    known = (guest_owners(facts) or {}) if previous_owner else {}
+    for guest in guests:
+        if previous_owner and known.get(guest.vmid) == previous_owner:
+            continue
+        verdict = runs_on_none_of(facts.responding_nodes, guest.vmid, guest.type, except_node=guest.target)
+        if not verdict.met:
+            return unmet(verdict.why)
+    return MET
+
+
+def is_running_on_target(facts: ClusterFacts, guest: TargetedGuest) -> bool:
+    """Return whether the guest is known to be running on its target node."""
+    found = _processes(facts, guest.target)
+    return found is not None and guest.vmid in found.of_type(guest.type)
+
+
+def _processes(facts: ClusterFacts, node: str) -> GuestProcesses | None:
+    return next(
+        (
+            member.guest_processes.value
+            for member in facts.responding_nodes
+            if member.name == node and member.guest_processes
+        ),
+        None,
+    )
+
+
+def has_quorum(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that *node* has responded and is a quorate cluster member."""
+    if not any(member.name == node for member in facts.responding_nodes):
+        return unmet(f"{node} could not be read")
+    return (
+        MET
+        if any(member.name == node for member in quorate_nodes(facts))
+        else unmet(f"{node} is not a quorate cluster member")
+    )
+
+
+def is_quorate_and_owners_agree(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that *node* is quorate and that all quorate nodes agree on which node owns each guest."""
+    member = has_quorum(facts, node=node)
+    return _unknown_owners(facts, node) if member.met and _owners_for_change_on(facts, node) is None else member
+
+
+def does_not_run(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+    """Check that the guest is known not to be running on *node*."""
+    found = _processes(facts, node)
+    if found is None:
+        return unmet(f"the running guests on {node} could not be read")
+    return unmet(f"guest {vmid} is running on {node}") if vmid in found.vms | found.containers else MET
+
+
+def runs_on(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+    """Check that the guest is running on *node*."""
+    found = _processes(facts, node)
+    if found is None:
+        return unmet(f"the running guests of {node} could not be read")
+    return MET if vmid in found.vms | found.containers else unmet(f"guest {vmid} is not running yet")
+
+
+def arrived_on_target(facts: ClusterFacts, *, guest: TargetedGuest, runs: bool) -> Verdict:
+    """Check that the target node owns the guest, that the guest is unlocked and, with *runs*, that it is running."""
+    known = _owners_for_change_on(facts, guest.target)
+    if known is None:
+        return _unknown_owners(facts, guest.target)
+    if known.get(guest.vmid) != guest.target:
+        return unmet(f"guest {guest.vmid} is not on {guest.target} yet")
+    free = is_unlocked_on_target(facts, guest=guest)
+    if not free.met:
+        return free
+    return unmet(f"guest {guest.vmid} is not running yet") if runs and not is_running_on_target(facts, guest) else MET
+
+
+def is_unlocked_on_target(facts: ClusterFacts, *, guest: TargetedGuest) -> Verdict:
+    """Check that the guest has no lock on its target node."""
+    found = marked_guest(facts, node=guest.target, vmid=guest.vmid)
+    if found is None or found.conf is None:
+        return unmet(f"the configuration of guest {guest.vmid} could not be read on {guest.target}")
+    lock = found.conf.get("lock")
+    return unmet(f"guest {guest.vmid} is locked ({lock})") if lock else MET
+
+
+def format_vmids(vmids: Sequence[int]) -> str:
+    """Format VMIDs for a message: ``guest 101`` or ``guests 101, 100``."""
+    return f"{'guest' if len(vmids) == 1 else 'guests'} {listed(vmids)}"

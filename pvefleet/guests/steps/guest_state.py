@@ -1,0 +1,138 @@
+"""Verify that guests are in the state that a plan promised, on whichever node they are now.
+
+A procedure keeps its promises in its premise and ends with :func:`verification_step`. If its last step already waits
+for the same result, it adds the check to that step with :func:`with_verification` instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.cluster.report import GuestState
+from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
+from pvefleet.core.formatting import count, listed
+from pvefleet.engine.procedure import Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.steps.state_deviations import Deviation, GuestPromise, Outlook, deviations
+
+__all__ = ["GuestPromise"]
+
+READS = frozenset({GUESTS, GUEST_TASKS, HA})
+TIMEOUT = 180.0
+"""Seconds to wait while nothing visibly happens to a guest. The CRM and the LRM each act once in 10 s."""
+_TRANSITION_TIMEOUT = 4 * 3600.0
+"""Seconds to wait while a guest is being migrated, started or stopped. Local disks can take hours to copy."""
+_MAX_EXPLAINED = 5
+
+
+def promise_unchanged(guests: Iterable[Guest], *, same_node: bool = False) -> tuple[GuestPromise, ...]:
+    """Promise that guests keep their present state. No promise is made for a guest whose state is unknown."""
+    return tuple(
+        GuestPromise(guest.vmid, guest.type, guest.state is GuestState.RUNNING, guest.node if same_node else "")
+        for guest in guests
+        if guest.state in (GuestState.RUNNING, GuestState.STOPPED)
+    )
+
+
+def verification_step(
+    promises: Sequence[GuestPromise], *, id: str = "verify", timeout: float = TIMEOUT, open_run: bool = False
+) -> tuple[Step, ...]:
+    """Return the step that verifies *promises*, or no step if there are none, as in the journal of an older release.
+
+    The step changes nothing. A resumed run does not repeat it once it has passed, because later steps may move the
+    same guests again. *open_run* means that a failure leaves the run open, because it holds a temporary setting.
+    """
+    if not promises:
+        return ()
+    step = Step(
+        id=id,
+        title=f"verify that {_describe(promises)}",
+        reads=READS,
+        gate=(partial(_no_guest_in_transition, promises=tuple(promises)),),
+        gate_timeout=_TRANSITION_TIMEOUT,
+        act=(),
+        done=(partial(_as_promised_or_in_transition, promises=tuple(promises), open_run=open_run),),
+        timeout=timeout,
+        trust_journal=True,
+        atomic=True,
+        verifies=True,
+    )
+    return (step,)
+
+
+def with_verification(step: Step, promises: Sequence[GuestPromise]) -> Step:
+    """Return *step* so that it ends only when *promises* hold, within its own timeout. This also suits an undo step."""
+    if not promises:
+        return step
+    check = partial(guests_as_promised, promises=tuple(promises))
+    return replace(step, reads=step.reads | READS, settled=(check, *step.settled))
+
+
+def with_ha_error_details(step: Step, promises: Sequence[GuestPromise]) -> Step:
+    """Return *step* so that it quotes the task logs if it fails because a guest is in the HA state ``error``."""
+    if not promises:
+        return step
+    check = partial(_no_guest_in_ha_error, promises=tuple(promises))
+    return replace(step, reads=step.reads | READS, settled=(check, *step.settled))
+
+
+def guests_as_promised(facts: ClusterFacts, *, promises: Sequence[GuestPromise], open_run: bool = False) -> Verdict:
+    """Check that every guest is in its promised state. The verdict is final if waiting cannot help a guest."""
+    return _verdict(deviations(facts, promises, open_run=open_run))
+
+
+def as_promised_after_task(facts: ClusterFacts, *, task_ended: Check, promise: GuestPromise) -> Verdict:
+    """Check a promise once the run's own task for the guest has ended. Until then the guest is not judged."""
+    task = task_ended(facts)
+    if not (task.met or task.final):
+        return task
+    verdict = guests_as_promised(facts, promises=(promise,))
+    if task.met:
+        return verdict
+    return task if verdict.met else replace(task, why=f"{task.why}; {verdict.why}")
+
+
+def _as_promised_or_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise], open_run: bool) -> Verdict:
+    """Check the promises. If a transition outlasts the step's timeout, the engine returns to the gate and waits."""
+    found = deviations(facts, promises, open_run=open_run)
+    return replace(_verdict(found), transient=_in_transition(found))
+
+
+def _no_guest_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
+    found = deviations(facts, promises)
+    return unmet(_verdict(found).why) if _in_transition(found) else MET
+
+
+def _no_guest_in_ha_error(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
+    return _verdict([deviation for deviation in deviations(facts, promises) if deviation.outlook is Outlook.HA_ERROR])
+
+
+def _in_transition(found: Sequence[Deviation]) -> bool:
+    """Return whether a guest is being migrated, started or stopped, while no guest has failed."""
+    return bool(found) and min(deviation.outlook for deviation in found) is Outlook.IN_TRANSITION
+
+
+def _verdict(found: Sequence[Deviation]) -> Verdict:
+    if not found:
+        return MET
+    ordered = sorted(found, key=lambda deviation: deviation.outlook)
+    reasons = [deviation.reason for deviation in ordered[:_MAX_EXPLAINED]]
+    if others := ordered[_MAX_EXPLAINED:]:
+        reasons.append(f"also not in the planned state: {listed([deviation.promise.label for deviation in others])}")
+    worst = ordered[0].outlook
+    return Verdict(
+        False, "; ".join(reasons), final=worst <= Outlook.AT_REST, needs_second_poll=worst is Outlook.AT_REST
+    )
+
+
+def _describe(promises: Sequence[GuestPromise]) -> str:
+    if len(promises) == 1:
+        return f"{promises[0].label} is {promises[0].expected}"
+    states = {promise.expected for promise in promises}
+    return f"{count(len(promises), 'guest')} are {states.pop() if len(states) == 1 else 'in their planned state'}"

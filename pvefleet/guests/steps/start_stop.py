@@ -1,0 +1,188 @@
+"""The one step that starts guests and the one step that shuts them down, with ``qm`` and ``pct``.
+
+Each builder provides the native command, the common gates and the verification. A caller adds its own gates, and sets
+further fields of the step with :func:`dataclasses.replace`. Neither builder handles HA: ``qm`` and ``pct`` pass a
+request for an HA resource on to HA, unless its requested state is ``ignored``.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from pvefleet.cluster.runs import detached_tasks
+from pvefleet.cluster.verdict import Check
+from pvefleet.engine.procedure import Command, Queued, Step
+from pvefleet.engine.targets import Access, Target, guest_targets
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.section import Section
+from pvefleet.guests.steps import gates
+from pvefleet.guests.steps.guest_lanes import BEGIN_SECONDS, PROGRAMS, TASK_SECONDS, PlacedGuest
+from pvefleet.guests.steps.pending_imports import no_import_pending
+
+READS = frozenset({GUESTS, TASKS})
+MAX_PARALLEL = 4
+"""How many guests a node starts or shuts down at the same time."""
+BOOT_TIMEOUT = 900
+"""Seconds for which :func:`start_after_boot` waits for a node to finish booting."""
+_START_TIMEOUT = 300.0
+"""Seconds for one start. Proxmox VE itself waits 300 s for a missing volume."""
+_SHUTDOWN_MARGIN = 120.0
+
+_START_AFTER_BOOT = f"""\
+timeout {BOOT_TIMEOUT} systemctl is-system-running --wait >/dev/null 2>&1
+case $("$1" status "$2") in *running*) exit 0 ;; esac
+exec "$1" start "$2"
+"""
+_START_UNLESS_RUNNING = """\
+! "$program" status "$id" | grep -q running || exit 0
+exec "$program" start "$id"
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class GuestStart:
+    """The command that starts one guest on the node *target*, as the background task named *task*."""
+
+    vmid: int
+    type: str
+    target: str
+    task: str
+    command: Command
+
+
+def plain_start(guest: PlacedGuest, *, max_parallel: int = MAX_PARALLEL) -> GuestStart:
+    """Return a plain ``qm start`` or ``pct start``."""
+    return GuestStart(guest.vmid, guest.type, guest.node, guest.task, guest.command("start", max_parallel=max_parallel))
+
+
+def start_after_boot(guest: PlacedGuest, *, task: str) -> GuestStart:
+    """Return a start that first waits for the node to finish booting.
+
+    The node starts guests with ``onboot: 1`` itself while it boots. A guest that is running by then is left alone.
+    """
+    return _scripted_start(guest, _START_AFTER_BOOT, (), (), Queued(task, TASK_SECONDS, MAX_PARALLEL))
+
+
+def start_after_script(
+    guest: PlacedGuest, script: str, *arguments: str, notes: Sequence[str], queued: Queued
+) -> GuestStart:
+    """Return a start that first runs a shell *script*. A guest that is already running is left alone.
+
+    The script receives ``qm`` or ``pct``, the VMID and *arguments*. It must assign the first two to the variables
+    ``program`` and ``id``. The plan shows *notes* in place of the script.
+    """
+    return _scripted_start(guest, script + _START_UNLESS_RUNNING, arguments, notes, queued)
+
+
+def start_step(
+    starts: Sequence[GuestStart],
+    *,
+    id: str,
+    title: str,
+    gate: Sequence[Check],
+    reads: frozenset[Section] = frozenset(),
+    done: Sequence[Check] = (),
+    previous_owner: str = "",
+    check_other_nodes: bool = True,
+    check_earlier_tasks: bool = True,
+) -> Step:
+    """Return the step that starts guests and verifies that they are running and that their tasks have succeeded.
+
+    Its gate always checks that no import into a volume of the guests is pending on their nodes.
+
+    Args:
+        gate: the caller's own gates, which are checked first. Usually :func:`pvefleet.guests.steps.gates.still_owns`.
+        reads: the sections that the caller's checks need.
+        done: checks that replace the whole verification, for example to continue after one guest has failed.
+        previous_owner: the node from which the guests are taken over. It may run the guests that it still owns.
+        check_other_nodes: add the gate that no other node is running one of the guests.
+        check_earlier_tasks: add the gates that no task of an earlier attempt is still running.
+    """
+    tasks = [(start.target, start.task) for start in starts]
+    nowhere_else = partial(gates.runs_nowhere_else, guests=tuple(starts), previous_owner=previous_owner)
+    no_import = partial(no_import_pending, places=tuple((start.target, start.vmid) for start in starts))
+    return Step(
+        id=id,
+        title=title,
+        reads=READS | reads,
+        gate=(
+            *gate,
+            *((nowhere_else,) if check_other_nodes else ()),
+            *(_idle(tasks) if check_earlier_tasks else ()),
+            no_import,
+        ),
+        act=tuple(start.command for start in starts),
+        targets=tuple(Target(start.vmid, task="" if done else "start") for start in starts),
+        independent=True,
+        done=tuple(done) or tuple(partial(gates.runs_on, node=start.target, vmid=start.vmid) for start in starts),
+        settled=() if done else _succeeded(tasks),
+        timeout=_START_TIMEOUT * math.ceil(_longest_queue(tasks) / MAX_PARALLEL),
+    )
+
+
+def stop_step(
+    timeouts: Mapping[PlacedGuest, int],
+    *,
+    id: str,
+    title: str,
+    gate: Sequence[Check] = (),
+    reads: frozenset[Section] = frozenset(),
+    done: Sequence[Check] = (),
+    force: bool = False,
+    queue_length: int = 0,
+) -> Step:
+    """Return the step that shuts guests down and verifies that they are off and that their tasks have succeeded.
+
+    Its gate always checks that no task of an earlier attempt is still running. *gate*, *reads* and *done* are as for
+    :func:`start_step`.
+
+    Args:
+        timeouts: the guests, each with the seconds that it gets for a clean shutdown.
+        force: stop a guest that has not shut down within its timeout.
+        queue_length: how many shutdowns may be queued on the node, if other lanes add theirs. It extends the timeout.
+    """
+    tasks = [(guest.node, guest.task) for guest in timeouts]
+    options = ("--forceStop", "1") if force else ()
+    rounds = math.ceil(max(queue_length, _longest_queue(tasks)) / MAX_PARALLEL)
+    return Step(
+        id=id,
+        title=title,
+        reads=READS | reads,
+        gate=(*gate, *_idle(tasks)),
+        act=tuple(
+            guest.command("shutdown", "--timeout", str(timeout), *options, max_parallel=MAX_PARALLEL)
+            for guest, timeout in timeouts.items()
+        ),
+        targets=guest_targets((guest.vmid for guest in timeouts), Access.INTERRUPTS),
+        done=tuple(done) or tuple(partial(gates.does_not_run, node=guest.node, vmid=guest.vmid) for guest in timeouts),
+        settled=() if done else _succeeded(tasks),
+        timeout=_SHUTDOWN_MARGIN + rounds * max(timeouts.values()),
+    )
+
+
+def _scripted_start(
+    guest: PlacedGuest, script: str, arguments: Sequence[str], notes: Sequence[str], queued: Queued
+) -> GuestStart:
+    program = PROGRAMS[guest.type]
+    argv = ("/bin/sh", "-c", script, "pvefleet-start", program, str(guest.vmid), *arguments)
+    note = "; ".join((*notes, f"{program} start {guest.vmid}"))
+    command = Command(guest.node, argv, BEGIN_SECONDS, note=note, queued=queued)
+    return GuestStart(guest.vmid, guest.type, guest.node, queued.name, command)
+
+
+def _idle(tasks: Iterable[tuple[str, str]]) -> tuple[Check, ...]:
+    return tuple(partial(detached_tasks.is_not_running, node=node, task=task) for node, task in tasks)
+
+
+def _succeeded(tasks: Iterable[tuple[str, str]]) -> tuple[Check, ...]:
+    return tuple(partial(detached_tasks.queued_task_succeeded, node=node, task=task) for node, task in tasks)
+
+
+def _longest_queue(tasks: Iterable[tuple[str, str]]) -> int:
+    """Return the highest number of tasks on one node."""
+    return max(Counter(node for node, _ in tasks).values())
