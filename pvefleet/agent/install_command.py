@@ -2,36 +2,49 @@
 
 These commands are not runs: they need neither quorum nor the other nodes, and write no run journal. Repeating a command
 completes the remaining work.
+
+``node.install`` also copies the alert settings, the waivers and the objectives. A workstation without alerts.toml
+removes nothing: a node keeps each item that this workstation does not have.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.access.prepare import local_key
 from pvefleet.access.prepare.report import PrepareState
 from pvefleet.agent import installation, single_file
-from pvefleet.agent.configuration_command import INSPECT as INSPECT_ALERTS
-from pvefleet.agent.configuration_command import (
-    AgentConfiguration,
-    copy_configuration,
-    describe_configuration,
-    read_configuration,
-)
+from pvefleet.agent.alerts.settings import AlertSettings, serialize_settings
+from pvefleet.agent.alerts.settings_file import FILE_NAME, read_settings_file
 from pvefleet.agent.record_command import failure_reason, record_black_boxes, run_on_nodes
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
 from pvefleet.app.consent import require_consent
 from pvefleet.app.registry import view_of
-from pvefleet.core.node import Node
+from pvefleet.core.formatting import count
+from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.facts.agent.alerts import (
+    ALERTS_DIRECTORY,
+    CHANNELS_FILE,
+    METRICS_LINK,
+    OBJECTIVES_FILE,
+    REMOVE_METRICS,
+    SETTINGS_FILE,
+    WAIVERS_FILE,
+    Channel,
+)
 from pvefleet.facts.agent.black_box import KEY_COMMENT_PREFIX
 from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.objectives import objectives_of
+from pvefleet.fleet.toml_file import toml_text
+from pvefleet.status.waivers_command import load_waivers
 from pvefleet.views.present import present_plan
 
 _SECONDS = 30.0
@@ -40,6 +53,20 @@ _PYTHON = (3, 11)
 
 InstallState = Mapping[str, str]
 """The output of :data:`installation.INSPECT` for one node, keyed by the first word of each line."""
+
+INSPECT_ALERTS = f"""\
+[ ! -s {CHANNELS_FILE} ] || echo "alerts $(cat {CHANNELS_FILE})"
+"""
+"""Prints the node's alert channels, in the format of :data:`installation.INSPECT`."""
+
+# printf is built into the shell, so the content is never an argument of a process.
+_PUT = """\
+set -eu
+umask 077
+put() {
+  printf %s "$2" | cat >"$1.new" && sync "$1.new" && mv -T "$1.new" "$1" || { rm -f "$1.new"; exit 1; }
+}
+"""
 
 
 def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
@@ -183,3 +210,75 @@ def _remove(node: Node) -> AgentRow:
     if result.exit:
         return AgentRow(node.name, AgentState.FAILED, failure_reason(result))
     return AgentRow(node.name, AgentState.DONE, "removed the agent")
+
+
+@dataclass(frozen=True, slots=True)
+class AgentConfiguration:
+    """What ``node.install`` copies. The nodes keep their own version of an item that is None."""
+
+    alerts: AlertSettings | None = None
+    waivers: str | None = field(default=None, repr=False)
+    waiver_count: int = 0
+    objectives: Mapping[str, float | str] | None = None
+
+
+def read_configuration(fleet: Fleet, *, plan: bool) -> AgentConfiguration:
+    """Read the files next to hosts.toml and fetch the secrets. Raise UsageError if a file is invalid."""
+    if fleet.inventory is None:
+        return AgentConfiguration()
+    directory, clusters = fleet.inventory.path.parent, tuple(cluster.name for cluster in fleet.inventory.clusters)
+    alerts = read_settings_file(directory / FILE_NAME, fleet.cluster, clusters, fleet.environment, plan=plan)
+    waivers_file = directory / "waivers.toml"
+    waivers = load_waivers(waivers_file, required=False)
+    text = toml_text(waivers_file) if waivers_file.exists() else "" if alerts else None
+    objectives = objectives_of(fleet.policy)
+    return AgentConfiguration(alerts, text, len(waivers), objectives if objectives or alerts else None)
+
+
+def describe_configuration(configuration: AgentConfiguration, installed: str, *, others_alert: bool) -> str:
+    """Describe the state after the copy, for a node that now has the *installed* channels. The text may be empty."""
+    alerts, parts = configuration.alerts, []
+    if alerts and alerts.channels:
+        parts.append(f"alerts: {', '.join(alerts.channels)}")
+        parts += [f"switched off: {name}" for name in installed.split() if name not in alerts.channels]
+    elif alerts:
+        parts.append("alerts: switched off")
+    elif installed:
+        parts.append(f"alerts: unchanged ({', '.join(installed.split())})")
+    elif others_alert:
+        parts.append(f"alerts: none, unlike other nodes, because {FILE_NAME} is not on this host")
+    if configuration.waiver_count:
+        parts.append(count(configuration.waiver_count, "waiver"))
+    if configuration.objectives:
+        parts.append(f"objectives: {', '.join(configuration.objectives)}")
+    return "; ".join(parts)
+
+
+def copy_configuration(node: Node, configuration: AgentConfiguration, *, timeout: float) -> CommandResult:
+    """Write the configuration on *node*. The secrets travel on standard input."""
+    lines = [_PUT]
+    if configuration.waivers is not None:
+        lines.append(_put(WAIVERS_FILE, configuration.waivers))
+    if configuration.objectives is not None:
+        lines.append(_put(OBJECTIVES_FILE, json.dumps(configuration.objectives) + "\n"))
+    if (alerts := configuration.alerts) and alerts.channels:
+        settings = serialize_settings(alerts).decode()
+        history = " ".join(f"{ALERTS_DIRECTORY}/{name}.{suffix}" for name in Channel for suffix in ("status", "retry"))
+        lines += [
+            f"mkdir -p {ALERTS_DIRECTORY}",
+            # Earlier deliveries prove nothing about new settings.
+            f"printf %s {shlex.quote(settings)} | cmp -s - {SETTINGS_FILE} || rm -f {history}",
+            f'[ "$(readlink {METRICS_LINK})" = {shlex.quote(alerts.prometheus_file)} ] || {REMOVE_METRICS}',
+            *(f"rm -rf {ALERTS_DIRECTORY}/{name}" for name in Channel if name not in alerts.channels),
+            _put(SETTINGS_FILE, settings),
+            _put(CHANNELS_FILE, " ".join(alerts.channels) + "\n"),
+        ]
+        if alerts.prometheus_file:
+            lines.append(f"ln -sfT {shlex.quote(alerts.prometheus_file)} {METRICS_LINK}")
+    elif alerts:
+        lines += [REMOVE_METRICS, f"rm -rf {ALERTS_DIRECTORY}"]
+    return run_script(node, "\n".join(lines) + "\n", timeout=timeout)
+
+
+def _put(path: str, text: str) -> str:
+    return f"put {path} {shlex.quote(text)}"

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TypedDict
 
 from pvefleet.cluster.advice.cautions import with_caution
 from pvefleet.cluster.advice.prerequisites import with_prerequisite
-from pvefleet.cluster.advice.repair_order import in_repair_order
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.nodes.health import invalid_conf_files
@@ -18,8 +17,17 @@ from pvefleet.cluster.unread_sources import merge_timeouts, timeout_findings
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.config import CONF_FAILS_RESTART
+from pvefleet.findings.config import AUTHKEYS_DIFFER, CONF_COPIES_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER
+from pvefleet.findings.links import LINK_DOWN
+from pvefleet.findings.node import UNREACHABLE_BUT_MEMBER
 from pvefleet.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED
+from pvefleet.findings.pmxcfs import PMXCFS_HANGS, PMXCFS_NOT_RUNNING
+from pvefleet.findings.quorum import (
+    COROSYNC_NOT_RUNNING,
+    EXPECTED_VOTES_SET_MANUALLY,
+    QDEVICE_NOT_CONNECTED,
+    QDEVICE_NOT_RUNNING,
+)
 
 _SEVERITY_ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
 
@@ -113,3 +121,36 @@ def _exit_code(findings: tuple[Finding, ...], nodes_read: int, unparsable: bool)
         ExitCode.WARNING: Severity.WARNING in severities,
     }
     return worst_exit([code for code, applies in codes.items() if applies])
+
+
+def _copies_corosync_files(finding: Finding) -> bool:
+    """Check that the fix copies a file from another node. The reference copy and the SSH keys are in /etc/pve."""
+    return finding.code in (AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER) or any(
+        step.task == "cluster.refresh-node" or "scp " in step.command for step in finding.advice
+    )
+
+
+def _reloads_corosync(finding: Finding) -> bool:
+    """Check that the fix restores expected votes, which needs every node and link, and one corosync.conf."""
+    return finding.code == EXPECTED_VOTES_SET_MANUALLY
+
+
+_BLOCKS: Mapping[str, Callable[[Finding], bool]] = {
+    PMXCFS_NOT_RUNNING: _copies_corosync_files,
+    PMXCFS_HANGS: _copies_corosync_files,
+    CONF_FAILS_RESTART: lambda finding: finding.code == COROSYNC_NOT_RUNNING and not _copies_corosync_files(finding),
+    **dict.fromkeys((UNREACHABLE_BUT_MEMBER, LINK_DOWN, CONF_COPIES_DIFFER), _reloads_corosync),
+    QDEVICE_NOT_RUNNING: lambda finding: finding.code == QDEVICE_NOT_CONNECTED,
+}
+"""For each code, a test of whether the problem keeps the fix of another finding from working."""
+
+
+def in_repair_order(findings: Sequence[Finding]) -> list[Finding]:
+    """Return *findings* with each problem in front of the first finding whose fix it blocks."""
+    ordered = list(findings)
+    # The codes at the top of the table move last, so that they stay in front of the others.
+    for code, blocks in reversed(list(_BLOCKS.items())):
+        if any(finding.code == code for finding in ordered):
+            first = next((index for index, finding in enumerate(ordered) if blocks(finding)), len(ordered))
+            ordered[first:] = sorted(ordered[first:], key=lambda finding: finding.code != code)
+    return ordered

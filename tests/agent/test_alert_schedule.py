@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.agent.alerts.shared_state import RUNTIME_DIRECTORY
-from pvefleet.agent.schedule import if_due_script
+from pvefleet.agent.installation import if_due_script
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.clocked

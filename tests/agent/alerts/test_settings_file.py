@@ -17,7 +17,7 @@ from pvefleet.agent.alerts.settings import (
     serialize_settings,
 )
 from pvefleet.agent.alerts.settings_file import read_settings_file
-from pvefleet.agent.configuration_command import AgentConfiguration, describe_configuration
+from pvefleet.agent.install_command import AgentConfiguration, describe_configuration
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Policy
 from pvefleet.fleet.environment import Environment
