@@ -208,7 +208,6 @@ class _Steps(Procedure[_Premise]):
 
     name: ClassVar[str] = "bench.steps"
     reads: ClassVar[frozenset[Section]] = frozenset()
-    premise_type: ClassVar[type[_Premise]] = _Premise
     cluster: ClassVar[_Cluster]
 
     count: int

@@ -86,7 +86,6 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
     name: ClassVar[str] = "cluster.acme-register"
     reads: ClassVar[frozenset[Section]] = _READS
     traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
-    premise_type: ClassVar[type[AcmeNode]] = AcmeNode
 
     account: str
     contact: str
@@ -143,7 +142,6 @@ class AddAcmePlugin(Procedure[AcmeNode]):
     name: ClassVar[str] = "cluster.acme-plugin"
     reads: ClassVar[frozenset[Section]] = _READS
     traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
-    premise_type: ClassVar[type[AcmeNode]] = AcmeNode
 
     plugin: str
     api: str
@@ -218,7 +216,6 @@ class OrderCertificate(Procedure[OrderPremise]):
     name: ClassVar[str] = "cluster.acme-order"
     reads: ClassVar[frozenset[Section]] = frozenset({ACME, CERTIFICATES, TASKS})
     traits = Traits(keeps_backup=True, status_task="cluster.acme-status", next_task="cluster.certs")
-    premise_type: ClassVar[type[OrderPremise]] = OrderPremise
 
     node: str
     account: str = ""

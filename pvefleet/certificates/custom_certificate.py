@@ -110,7 +110,6 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
     name: ClassVar[str] = "cluster.cert-set"
     reads: ClassVar[frozenset[Section]] = _READS
     traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
-    premise_type: ClassVar[type[CustomCertificatePremise]] = CustomCertificatePremise
 
     node: str
     chain: str
@@ -150,7 +149,6 @@ class DeleteCertificate(Procedure[CustomCertificatePremise]):
     name: ClassVar[str] = "cluster.cert-delete"
     reads: ClassVar[frozenset[Section]] = _READS
     traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
-    premise_type: ClassVar[type[CustomCertificatePremise]] = CustomCertificatePremise
 
     node: str
 

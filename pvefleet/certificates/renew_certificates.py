@@ -55,7 +55,6 @@ class RenewCertificates(Procedure[RenewalPremise]):
     name: ClassVar[str] = "cluster.renew-certs"
     reads: ClassVar[frozenset[Section]] = frozenset({CERTIFICATES})
     traits = Traits(keeps_backup=True, members_only=True, status_task="cluster.certs", next_task="cluster.certs")
-    premise_type: ClassVar[type[RenewalPremise]] = RenewalPremise
 
     nodes: tuple[str, ...] = ()
     authority: bool = False

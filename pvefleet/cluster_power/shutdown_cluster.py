@@ -128,7 +128,6 @@ class ShutdownCluster(Procedure[Premise]):
     name: ClassVar[str] = "cluster.shutdown"
     traits = Traits(depends_on=("version", "guest_processes"), members_only=True, next_task="cluster.start")
     reads: ClassVar[frozenset[Section]] = READS
-    premise_type: ClassVar[type[Premise]] = Premise
 
     nodes: tuple[str, ...] = ()
     stop_rest: bool = False

@@ -106,7 +106,6 @@ class StartCluster(Procedure[Premise]):
 
     name: ClassVar[str] = "cluster.start"
     reads: ClassVar[frozenset[Section]] = READS
-    premise_type: ClassVar[type[Premise]] = Premise
     traits = Traits(members_only=True)
 
     ran: tuple[ClusterGuest, ...] | None = None

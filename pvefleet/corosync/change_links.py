@@ -36,7 +36,6 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
 
     reads: ClassVar[frozenset[Section]] = writing.READS
     traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.links")
-    premise_type: ClassVar[type[writing.ConfChangePremise]] = writing.ConfChangePremise
 
     link: int
     asked: AddressProbe

@@ -145,7 +145,6 @@ class RefreshNode(Procedure[RefreshPremise]):
     name: ClassVar[str] = "cluster.refresh-node"
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK})
     traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.status")
-    premise_type: ClassVar[type[RefreshPremise]] = RefreshPremise
 
     node: str
 

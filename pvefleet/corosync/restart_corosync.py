@@ -147,7 +147,6 @@ class RestartCorosync(Procedure[RestartPremise]):
 
     name: ClassVar[str] = "cluster.restart-corosync"
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HA})
-    premise_type: ClassVar[type[RestartPremise]] = RestartPremise
     traits = Traits(members_only=True)
 
     nodes: tuple[str, ...] = ()

@@ -46,7 +46,6 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
     name: ClassVar[str] = "cluster.set-totem"
     reads: ClassVar[frozenset[Section]] = writing.READS | {HEALTH}
     traits = Traits(keeps_backup=True, members_only=True)
-    premise_type: ClassVar[type[writing.ConfChangePremise]] = writing.ConfChangePremise
 
     settings: tuple[str, ...]
     accepted: tuple[str, ...] = ()

@@ -116,7 +116,6 @@ class TestLink(Procedure[LinkTestPremise]):
 
     name: ClassVar[str] = "cluster.test-link"
     reads: ClassVar[frozenset[Section]] = frozenset({HA, FALLBACK})
-    premise_type: ClassVar[type[LinkTestPremise]] = LinkTestPremise
     traits = Traits(members_only=True)
 
     link: int

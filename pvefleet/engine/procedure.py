@@ -6,7 +6,7 @@ import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import ClassVar, Generic, TypeVar
 
 from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import Check
@@ -294,7 +294,7 @@ class Procedure(ABC, Generic[P]):
     From the journal, any host can rebuild the steps to resume the run (``run.resume``), revert it (``run.undo``) or
     abort it and revert only its temporary settings (``run.clean``).
 
-    A subclass must define ``name``, ``reads``, ``premise_type`` and the abstract members. The rest is optional.
+    A subclass of ``Procedure[PREMISE]`` must define ``name``, ``reads`` and the abstract members. The rest is optional.
     """
 
     __slots__ = ()
@@ -304,9 +304,6 @@ class Procedure(ABC, Generic[P]):
 
     reads: ClassVar[Reads]
     """The sections of facts that :meth:`findings` and :meth:`premise` need, besides the base facts."""
-
-    premise_type: ClassVar[type[Any]]
-    """The dataclass that :meth:`premise` returns."""
 
     traits: ClassVar[Traits] = Traits()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
-from typing import Any
+from typing import Any, get_args
 
 from pvefleet.cluster.runs.report import RunReport, RunState, RunStep
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
@@ -242,8 +242,9 @@ def first_titles(titles: Sequence[str]) -> str:
 
 
 def premise_of(header: Header, procedure: Procedure[Any]) -> Any:
-    """Decode a run's premise from its header."""
-    return decode(procedure.premise_type, json.loads(header.premise))
+    """Decode a run's premise from its header, as the type in the procedure's base class ``Procedure[...]``."""
+    (premise_type,) = get_args(procedure.__orig_bases__[0])  # type: ignore[attr-defined]
+    return decode(premise_type, json.loads(header.premise))
 
 
 def _last_entries(entries: Sequence[Entry]) -> dict[str, Entry]:

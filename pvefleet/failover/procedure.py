@@ -124,7 +124,6 @@ class Failover(Procedure[Premise]):
             HELD_GUESTS,
         }
     )
-    premise_type: ClassVar[type[Premise]] = Premise
     """Findings that block only one guest, and never the others."""
 
     wish: FailoverOptions

@@ -227,7 +227,6 @@ class Salvage(Procedure[Premise]):
     name: ClassVar[str] = "guest.salvage"
     traits = Traits(is_rescue=True, stops_all=False, status_task="guest.list")
     reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, *REPLICA_READS})
-    premise_type: ClassVar[type[Premise]] = Premise
 
     node: str
     guests: str = "@all"

@@ -63,7 +63,6 @@ class ChangePower(Procedure[Premise]):
 
     action: ClassVar[Action]
     reads: ClassVar[Reads] = _READS | checks.QEMU_READS
-    premise_type: ClassVar[type[Premise]] = Premise
     traits = Traits(
         stops_all=False,
         per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_power), IMPORT_PENDING)),

@@ -90,7 +90,6 @@ class RemoveLock(Procedure[Premise]):
     any_lock: ClassVar[bool] = True
     """Also remove locks of an unknown kind, which requires the task list of every node."""
     reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, *READS})
-    premise_type: ClassVar[type[Premise]] = Premise
     traits = Traits(status_task="guest.list")
 
     guest: str

@@ -58,7 +58,6 @@ class Premise:
 @dataclass(frozen=True, slots=True)
 class _SwitchHa(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, HA})
-    premise_type: ClassVar[type[Premise]] = Premise
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,7 +49,6 @@ class _ManageGroup(Procedure[Premise]):
     """The base class of procedures that change one HA group and its members."""
 
     reads: ClassVar[frozenset[Section]] = READS
-    premise_type: ClassVar[type[Premise]] = Premise
 
     group: str
 

@@ -59,7 +59,6 @@ class _ManageGuests(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset(
         {QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, HELD_GUESTS}
     )
-    premise_type: ClassVar[type[Premise]] = Premise
     traits = Traits(status_task="ha.status")
 
     guests: str

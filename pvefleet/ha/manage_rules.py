@@ -60,7 +60,6 @@ class _ManageRule(Procedure[Premise]):
     """The base class of procedures that change one HA rule."""
 
     reads: ClassVar[frozenset[Section]] = READS
-    premise_type: ClassVar[type[Premise]] = Premise
 
     rule: str
 

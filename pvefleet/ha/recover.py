@@ -91,7 +91,6 @@ class RecoverGuest(Procedure[Premise]):
     name: ClassVar[str] = "ha.recover"
     traits = Traits(is_rescue=True, status_task="ha.status")
     reads: ClassVar[frozenset[Section]] = READS
-    premise_type: ClassVar[type[Premise]] = Premise
 
     guest: str
     way: str

@@ -33,7 +33,6 @@ class Drain(Procedure[DrainPlan]):
     name: ClassVar[str] = "node.drain"
     traits = Traits(depends_on=("quorum", "version", "guest_processes"), stops_all=False)
     reads: ClassVar[frozenset[Section]] = READS
-    premise_type: ClassVar[type[DrainPlan]] = DrainPlan
 
     node: str
     stop_rest: bool = False

@@ -108,7 +108,6 @@ class Reboot(Procedure[Premise]):
 
     name: ClassVar[str] = "node.reboot"
     traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True)
-    premise_type: ClassVar[type[Premise]] = Premise
 
     nodes: tuple[str, ...]
     stop_rest: bool = False

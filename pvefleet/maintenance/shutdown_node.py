@@ -38,7 +38,6 @@ class Shutdown(Procedure[DrainPlan]):
     name: ClassVar[str] = "node.shutdown"
     traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True)
     reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS
-    premise_type: ClassVar[type[DrainPlan]] = DrainPlan
 
     node: str
     stop_rest: bool = False

@@ -106,7 +106,6 @@ class Undrain(Procedure[UndrainPlan]):
     name: ClassVar[str] = "node.undrain"
     reads: ClassVar[frozenset[Section]] = READS | ceph_steps.RECOVERY_READS | {HELD_GUESTS}
     traits = Traits(depends_on=("version",), stops_all=False)
-    premise_type: ClassVar[type[UndrainPlan]] = UndrainPlan
 
     node: str
     away: tuple[tuple[int, str], ...] = ()

@@ -90,7 +90,6 @@ class Update(Procedure[UpdatePremise]):
     name: ClassVar[str] = "node.update"
     traits = Traits(depends_on=("quorum", "guest_processes", "ha.watchdog"), members_only=True)
     reads: ClassVar[Reads] = update_need.READS | guest_state.READS | {COROSYNC, SERVICES}
-    premise_type: ClassVar[type[UpdatePremise]] = UpdatePremise
 
     nodes: tuple[str, ...]
     accepted: tuple[str, ...] = ()

@@ -42,7 +42,6 @@ class CreateCluster(Procedure[CreatePremise]):
     name: ClassVar[str] = "cluster.create"
     reads: ClassVar[frozenset[Section]] = frozenset({PREFLIGHT, TASKS})
     traits = Traits(keeps_backup=True, next_task="cluster.preflight")
-    premise_type: ClassVar[type[CreatePremise]] = CreatePremise
 
     founder: Candidate
 

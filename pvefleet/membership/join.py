@@ -75,7 +75,6 @@ class JoinCluster(Procedure[JoinPremise]):
     name: ClassVar[str] = "cluster.join"
     reads: ClassVar[frozenset[Section]] = _READS | {HA, *DISK_SECTIONS}
     traits = Traits(keeps_backup=True, next_task="cluster.status")
-    premise_type: ClassVar[type[JoinPremise]] = JoinPremise
 
     joiners: tuple[Candidate, ...]
     through: str = ""

@@ -83,7 +83,6 @@ class _QdeviceChange(Procedure[QdevicePremise]):
 
     reads: ClassVar[frozenset[Section]] = _READS
     traits = Traits(keeps_backup=True, status_task="cluster.qdevice-status", next_task="cluster.qdevice-status")
-    premise_type: ClassVar[type[QdevicePremise]] = QdevicePremise
 
     qnetd: str
 

@@ -79,7 +79,6 @@ class RemoveNode(Procedure[RemovePremise]):
     name: ClassVar[str] = "cluster.remove"
     reads: ClassVar[frozenset[Section]] = _EVIDENCE_READS | {MENTIONS} | READS
     traits = Traits(keeps_backup=True, next_task="cluster.status")
-    premise_type: ClassVar[type[RemovePremise]] = RemovePremise
 
     nodes: tuple[str, ...]
     dead: bool = False

@@ -98,7 +98,6 @@ class ResetNode(Procedure[ResetPremise]):
     name: ClassVar[str] = "cluster.reset"
     reads: ClassVar[frozenset[Section]] = _READS | RemoveNode.reads
     traits = Traits(keeps_backup=True)
-    premise_type: ClassVar[type[ResetPremise]] = ResetPremise
 
     node: str
     accepted: tuple[str, ...] = ()

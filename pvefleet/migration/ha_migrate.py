@@ -34,7 +34,6 @@ class _MoveGuest(Procedure[Premise]):
     """Move one guest to another node. *guest* is its VMID, its name or its HA service ID."""
 
     reads: ClassVar[frozenset[Section]] = READS
-    premise_type: ClassVar[type[Premise]] = Premise
     verb: ClassVar[str]
 
     guest: str

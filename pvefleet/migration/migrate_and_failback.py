@@ -133,7 +133,6 @@ class _MigrationProcedure(Procedure[Premise]):
         status_task="guest.list",
         per_guest_codes=frozenset({UNREPLICATED_DATA, REPLICA_OF_UNKNOWN_GUEST}),
     )
-    premise_type: ClassVar[type[Premise]] = Premise
     mode: ClassVar[MigrationMode]
     action: ClassVar[str]
     """The template of the summary, with ``{guests}`` and ``{to}``."""

@@ -60,7 +60,6 @@ class ApplyJobs(Procedure[ApplyPremise]):
 
     name: ClassVar[str] = "replication.apply"
     reads: ClassVar[frozenset[Section]] = REPLICA_READS | {GUESTS, HOST_KEY}
-    premise_type: ClassVar[type[ApplyPremise]] = ApplyPremise
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     entries: tuple[Declaration, ...]

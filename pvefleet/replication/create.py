@@ -39,7 +39,6 @@ class CreateJob(Procedure[CreateJobPremise]):
 
     name: ClassVar[str] = "replication.create"
     reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HOST_KEY}
-    premise_type: ClassVar[type[CreateJobPremise]] = CreateJobPremise
     traits = Traits(status_task="replication.status", next_task="replication.status --watch 10")
 
     guest: int

@@ -56,7 +56,6 @@ class DeleteJob(Procedure[DeleteJobPremise]):
 
     name: ClassVar[str] = "replication.delete"
     reads: ClassVar[frozenset[Section]] = REPLICA_READS
-    premise_type: ClassVar[type[DeleteJobPremise]] = DeleteJobPremise
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

@@ -52,7 +52,6 @@ class RunJob(Procedure[RunJobPremise]):
 
     name: ClassVar[str] = "replication.run"
     reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HOST_KEY, GUESTS}
-    premise_type: ClassVar[type[RunJobPremise]] = RunJobPremise
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

@@ -53,7 +53,6 @@ class _ChangeJob(Procedure[ChangeJobPremise]):
     """Base class of the procedures that change one job. The job must exist and must not be marked for removal."""
 
     reads: ClassVar[frozenset[Section]] = frozenset({REPLICATION})
-    premise_type: ClassVar[type[ChangeJobPremise]] = ChangeJobPremise
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

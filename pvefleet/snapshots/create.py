@@ -79,7 +79,6 @@ class CreateSnapshots(Procedure[Premise]):
         }
     )
     traits = Traits(stops_all=False, status_task="guest.list")
-    premise_type: ClassVar[type[Premise]] = Premise
 
     guests: str
     snapshot: str

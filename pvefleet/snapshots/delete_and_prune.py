@@ -127,7 +127,6 @@ class _Deletion(Procedure[Premise]):
         {QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, ZFS_REFERENCES, *READS}
     )
     traits = Traits(stops_all=False, status_task="guest.list", next_task="snapshot.list")
-    premise_type: ClassVar[type[Premise]] = Premise
 
     guests: str
     on: tuple[str, ...] = ()

@@ -136,7 +136,6 @@ class RollbackGuest(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset(
         {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, ZFS_REFERENCES, VOLUMES, HELD_GUESTS, *READS}
     )
-    premise_type: ClassVar[type[Premise]] = Premise
 
     guest: str
     snapshot: str

@@ -104,7 +104,6 @@ class Pack(Procedure[Premise]):
     name: ClassVar[str] = "cluster.lanes"
     reads: ClassVar[frozenset[Section]] = frozenset()
     traits = Traits(stops_all=False)
-    premise_type: ClassVar[type[Premise]] = Premise
     crates: ClassVar[Crates]
 
     count: int

@@ -56,7 +56,6 @@ def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: 
     class Scripted(Procedure[NoPremise]):
         name: ClassVar[str] = "test.scripted"
         reads: ClassVar[Reads] = frozenset()
-        premise_type: ClassVar[type[NoPremise]] = NoPremise
 
         @property
         def summary(self) -> str:

@@ -34,7 +34,6 @@ class DeleteNodes(Procedure[Premise]):
 
     name: ClassVar[str] = "cluster.a-test"
     reads: ClassVar[frozenset[Section]] = frozenset()
-    premise_type: ClassVar[type[Premise]] = Premise
 
     nodes: tuple[str, ...]
     staying: tuple[str, ...]

@@ -39,7 +39,6 @@ class Pause(Procedure[Premise]):
 
     name: ClassVar[str] = "test.pause"
     reads: ClassVar[frozenset[Section]] = READS
-    premise_type: ClassVar[type[Premise]] = Premise
 
     job: str = "100-0"
 

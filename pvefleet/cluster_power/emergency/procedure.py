@@ -94,7 +94,6 @@ class EmergencyShutdown(Procedure[Premise]):
 
     name: ClassVar[str] = PROCEDURE
     reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX})
-    premise_type: ClassVar[type[Premise]] = Premise
     traits = Traits(members_only=True, next_task="cluster.start")
 
     nodes: tuple[str, ...] = ()

@@ -77,7 +77,6 @@ class SetExpectedVotes(Procedure[Premise]):
     name: ClassVar[str] = "cluster.expected"
     traits = Traits(is_rescue=True, members_only=True, next_task="cluster.status")
     reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE, GUESTS, MACHINE_STATES})
-    premise_type: ClassVar[type[Premise]] = Premise
 
     votes: int
     off: tuple[tuple[str, str], ...] = ()
@@ -200,7 +199,6 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
 
     name: ClassVar[str] = "cluster.expected-restore"
     reads: ClassVar[frozenset[Section]] = frozenset({SETTINGS})
-    premise_type: ClassVar[type[RestorePremise]] = RestorePremise
     traits = Traits(members_only=True, next_task="cluster.status")
 
     @property

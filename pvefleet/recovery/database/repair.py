@@ -88,7 +88,6 @@ class RepairDatabase(Procedure[RepairPremise]):
 
     name: ClassVar[str] = "node.repair-db"
     reads: ClassVar[frozenset[Section]] = _STEP_READS | {EVIDENCE, GUESTS, HA}
-    premise_type: ClassVar[type[RepairPremise]] = RepairPremise
     traits = Traits(next_task="cluster.status")
 
     node: str

@@ -67,7 +67,6 @@ class RestoreGuests(Procedure[Premise]):
     """
 
     name: ClassVar[str] = NAME
-    premise_type: ClassVar[type[Premise]] = Premise
     traits = Traits(
         stops_all=False,
         per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_restore), MAPPING_MISSING, VMID_COLLISION))

@@ -61,7 +61,6 @@ class RunRestoreTests(Procedure[Premise]):
         status_task="guest.backups",
         next_task="runbook.drill",
     )
-    premise_type: ClassVar[type[Premise]] = Premise
 
     request: TrialRequest
     accepted: tuple[str, ...] = ()

@@ -65,7 +65,6 @@ class RestoreNode(Procedure[RestorePremise]):
 
     name: ClassVar[str] = disks.HOLDER
     reads: ClassVar[Reads] = disks.READS | {RESTORE_STATE, NETWORK, TASKS, HA, GUESTS}
-    premise_type: ClassVar[type[RestorePremise]] = RestorePremise
     traits = Traits(
         depends_on=tuple(
             map(

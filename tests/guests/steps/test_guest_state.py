@@ -211,7 +211,6 @@ class Verify(Procedure[GuestPromise]):
 
     name: ClassVar[str] = "test.verify"
     reads: ClassVar[frozenset[Section]] = guest_state.READS
-    premise_type: ClassVar[type[GuestPromise]] = GuestPromise
 
     @property
     def summary(self) -> str:
