@@ -218,7 +218,7 @@ def is_ha_settled(facts: ClusterFacts, *, except_nodes: Collection[str] = ()) ->
 
     After a node returns, the CRM needs up to 9 s longer than the rest of the cluster to notice.
     """
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.files is None:
         return unmet("the HA files in /etc/pve could not be read on any node")
     if (not view.has_resources and not view.node_states) or is_disarmed_by_stopping(view):
@@ -249,7 +249,7 @@ def is_ha_disarmed(facts: ClusterFacts, *, offline: Collection[str] = ()) -> Ver
 
     The nodes in *offline* are skipped for as long as they are offline.
     """
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     disarm = view.manager.disarm if view.manager else None
     if disarm is None or disarm.state != "disarmed":
         return unmet(f"HA is {disarm.state}" if disarm else "HA is not disarmed")

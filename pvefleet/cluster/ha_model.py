@@ -12,7 +12,7 @@ from parsers.ha_rules_cfg import HaRule
 from parsers.lrm_status import LrmStatus
 from parsers.manager_status import Disarm, ManagerStatus, ServiceStatus
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import Membership, in_no_cluster
+from pvefleet.cluster.membership import Membership, in_no_cluster, membership
 from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
@@ -130,9 +130,10 @@ class HaModel:
 
 
 @cached_per_facts
-def build_ha_model(facts: ClusterFacts, members: Membership) -> HaModel:
+def build_ha_model(facts: ClusterFacts) -> HaModel:
     """Return the cluster-wide HA model. It is empty if the HA files could not be read on any node."""
     aliases = {node.pve_name: node.name for node in facts.nodes if node.pve_name != node.name}
+    members = membership(facts)
     source = _source_node(facts, members)
     files = _ha_files(source)
     manager = _manager_status(files, aliases)

@@ -75,7 +75,7 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
     leading = [job for job in jobs if not job.remove_job and _leads_to(job, owners.get(job.guest, target), target)]
     if not leading:
         return
-    ha, remembered = build_ha_model(facts, membership(facts)), last_seen_guests(facts, node)
+    ha, remembered = build_ha_model(facts), last_seen_guests(facts, node)
     resources = {resource.vmid: resource for resource in (ha.resources or {}).values()}
     synced = {name: _synced_guests(other, target) for name, other in nodes.items()}
     syncing = {name: _syncing_guests(other, target) for name, other in nodes.items()}
@@ -160,7 +160,7 @@ def is_power_on_unchecked(facts: ClusterFacts, node: str) -> bool:
 
 
 def _is_ha_known(facts: ClusterFacts) -> bool:
-    return build_ha_model(facts, membership(facts)).resources is not None
+    return build_ha_model(facts).resources is not None
 
 
 def _quorate_nodes(facts: ClusterFacts) -> list[NodeFacts]:

@@ -12,7 +12,6 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
@@ -68,7 +67,7 @@ def plan_rows(facts: ClusterFacts) -> Iterator[GuestMove]:
 
 
 def _would_start(facts: ClusterFacts) -> Iterator[Guest]:
-    resources = build_ha_model(facts, membership(facts)).resources or {}
+    resources = build_ha_model(facts).resources or {}
     for guest in guest_inventory(facts).guests:
         resource = resources.get(sid_of(guest))
         if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or starts_with_node(guest)):

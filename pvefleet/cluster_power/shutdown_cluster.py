@@ -14,7 +14,6 @@ from typing import ClassVar
 
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
@@ -166,7 +165,7 @@ class ShutdownCluster(Procedure[Premise]):
             yield pvefleet_step(text, self.traits.next_command)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        view = build_ha_model(facts, membership(facts))
+        view = build_ha_model(facts)
         for node in facts.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
@@ -303,7 +302,7 @@ def _running(facts: ClusterFacts) -> tuple[Guest, ...]:
 
 def _cluster_guests(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
     """Return the running guests, each with its HA settings."""
-    resources = build_ha_model(facts, membership(facts)).resources or {}
+    resources = build_ha_model(facts).resources or {}
     found = []
     for guest in _running(facts):
         resource = resources.get(sid_of(guest))

@@ -12,7 +12,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.last_shutdown import marked_shutdown
 from pvefleet.cluster.runs.report import Details, GuestMove
@@ -266,7 +265,7 @@ class StartCluster(Procedure[Premise]):
         if not self.arms and ArmHa().premise(facts).disarmed:
             return {}
         before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
-        resources = build_ha_model(facts, membership(facts)).resources or {}
+        resources = build_ha_model(facts).resources or {}
         found = {guest.vmid: resources.get(sid_of(guest)) for guest in guest_inventory(facts).guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}

@@ -13,7 +13,7 @@ from typing import ClassVar
 from parsers.corosync_conf import CorosyncConf, read
 from parsers.errors import ParseError
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.membership import newest_corosync_conf
 from pvefleet.cluster.quorum.totem import ConfEdit
 from pvefleet.cluster.runs.report import Details
 from pvefleet.core.errors import Refused
@@ -80,9 +80,7 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
             planned = self._edits(conf)
         except (ParseError, ValueError):
             return  # the other findings explain why the change is impossible
-        yield from token_findings(
-            conf, read(planned[-1].text), ha_managed=build_ha_model(facts, membership(facts)).has_resources
-        )
+        yield from token_findings(conf, read(planned[-1].text), ha_managed=build_ha_model(facts).has_resources)
 
     def _link_findings(self, conf: CorosyncConf, world: LinkFacts) -> Iterator[Finding]:
         raise NotImplementedError

@@ -197,7 +197,7 @@ def _findings(
     yield from _rejected_reload_findings(facts)
     yield from _drift_findings(facts, drift)
     if record is not None:
-        yield from _timer_findings(facts, members, record.conf)
+        yield from _timer_findings(facts, record.conf)
 
 
 def _content_findings(facts: ClusterFacts) -> Iterator[Finding]:
@@ -272,10 +272,10 @@ def _display_value(value: str | None) -> str:
     return "not set" if value is None else value
 
 
-def _timer_findings(facts: ClusterFacts, members: Membership, conf: CorosyncConf) -> Iterator[Finding]:
+def _timer_findings(facts: ClusterFacts, conf: CorosyncConf) -> Iterator[Finding]:
     subject = facts.cluster or conf.cluster_name
     yield from syntax_findings(conf, subject)
-    used = any(node.ha for node in facts.responding_nodes) and build_ha_model(facts, members).has_resources
+    used = any(node.ha for node in facts.responding_nodes) and build_ha_model(facts).has_resources
     yield from timer_or_syntax_findings(conf, subject, len(conf.nodes), used, one_more=False)
 
 

@@ -106,7 +106,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
             record.conf,
             parse_settings(self.settings),
             len(members.peers),
-            build_ha_model(facts, members).has_resources,
+            build_ha_model(facts).has_resources,
             version=next_version(writing.versions_seen(facts)),
             links_late=change_checks.needs_second_reload(change_checks.corosync_versions(facts)),
         )

@@ -85,7 +85,7 @@ def decide_failover(
         else frozenset(select(parse(options.guests), selector_scope(facts, inventory)).vmids)
     )
     storages = cluster_storages(facts)
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     untouchable = _unmovable_guests(facts, inventory, options.lost)
     movable: list[Needs] = []
     staying: list[NotMoved] = []
@@ -136,7 +136,7 @@ def decide_failover(
 
 def last_possible_write(facts: ClusterFacts, options: FailoverOptions) -> int:
     """Return the latest time at which the failed node's guests may have written, by that node's clock."""
-    return _last_write_bounds(facts, build_ha_model(facts, membership(facts)), options).latest
+    return _last_write_bounds(facts, build_ha_model(facts), options).latest
 
 
 def _last_write_bounds(facts: ClusterFacts, ha: HaModel, options: FailoverOptions) -> LastWriteBounds:

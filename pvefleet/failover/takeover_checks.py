@@ -6,7 +6,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, unmet
@@ -248,7 +247,7 @@ def unlocked_or_failed(facts: ClusterFacts, *, guest: Relocated, lost: str, key:
 
 def ignored_by_ha_or_failed(facts: ClusterFacts, *, sids: Sequence[str], key: str) -> Verdict:
     """Check that HA ignores each resource, or that its release has failed. Such a guest stays and blocks no other."""
-    resources = build_ha_model(facts, membership(facts)).resources
+    resources = build_ha_model(facts).resources
     if resources is None:
         return unmet("the HA resources could not be read")
     held = [sid for sid in sids if sid in resources and resources[sid].state != "ignored"]

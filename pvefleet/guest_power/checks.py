@@ -8,7 +8,7 @@ from dataclasses import replace
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model, is_natively_disarmed
-from pvefleet.cluster.membership import in_no_cluster, membership
+from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.releases import OVERRULE_SHUTDOWN_SINCE, pve_release
 from pvefleet.cluster.runs import detached_tasks
@@ -56,7 +56,7 @@ def managed_state(facts: ClusterFacts, guest: PowerGuest) -> str | None:
     node = facts.responding_node(guest.node)
     if node and in_no_cluster(node) and guest.node in hosts_outside_cluster(facts):
         return ""
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     if ha.resources is None:
         return None
     state = settings_of(ha.resources[guest.sid]).state if guest.sid in ha.resources else IGNORED
@@ -185,7 +185,7 @@ def ha_has_accepted_request(facts: ClusterFacts, *, guest: PowerGuest, running: 
         return unmet("the HA configuration could not be read")
     if state and (state == STARTED) == running:
         return MET
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     queue = ha.files.commands.value if ha.files else None
     written_at = (ha.manager.timestamp if ha.manager else None) or 0
     # The CRM empties its queue at the start of a cycle, and writes its status at the end.

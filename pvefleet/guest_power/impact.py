@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guest_power.obstacles import offline_nodes
@@ -70,7 +69,7 @@ def _through_ha(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Actio
     managed = [guest for guest in guests if guest.ha_state]
     if not managed or action is Action.RESUME:
         return
-    if action is not Action.REBOOT and not build_ha_model(facts, membership(facts)).has_active_master:
+    if action is not Action.REBOOT and not build_ha_model(facts).has_active_master:
         yield "no CRM master is active, so the run first waits up to 3 minutes for one"
     if action is Action.START:
         yield f"HA sets {labels(managed)} to started, and may choose another node"
@@ -80,7 +79,7 @@ def _through_ha(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Actio
         yield f"HA has no reboot request; it starts {labels(managed)} after the shutdown"
     else:
         yield f"HA sets {labels(managed)} to stopped"
-        services = build_ha_model(facts, membership(facts)).services
+        services = build_ha_model(facts).services
         if any(guest.sid in services and services[guest.sid].state == "request_stop" for guest in managed):
             yield "a shutdown that HA has already begun cannot be overruled, and runs until its timeout"
     if action is Action.SHUTDOWN:
@@ -92,7 +91,7 @@ def _through_ha(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Actio
 
 def _disarmed(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
     """Name the guests that HA ignores only while it is disarmed, and whose change it will revert afterwards."""
-    resources = build_ha_model(facts, membership(facts)).resources or {}
+    resources = build_ha_model(facts).resources or {}
     states = {guest: settings_of(resources[guest.sid]).state for guest in guests if guest.sid in resources}
     reverted = [
         guest

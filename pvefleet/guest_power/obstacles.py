@@ -149,7 +149,7 @@ class _Judge:
         self._cluster = facts.cluster or "cluster"
         members = membership(facts)
         self._has_quorum = bool(members.main and members.main.quorate)
-        self._ha = build_ha_model(facts, members)
+        self._ha = build_ha_model(facts)
         self._strays = dict(guest_inventory(facts).running_unowned)
         names = map(members.name_of, sorted(members.main.members)) if members.main else ()
         self._unread_members = [name for name in names if not checks.was_read(facts, name)]

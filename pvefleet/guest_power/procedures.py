@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
@@ -118,7 +117,7 @@ class ChangePower(Procedure[Premise]):
         return Premise(
             tuple(assessment.pending),
             blocked,
-            ha_manager_node(facts, build_ha_model(facts, membership(facts))) if uses_ha else "",
+            ha_manager_node(facts, build_ha_model(facts)) if uses_ha else "",
             tuple(
                 node.name
                 for node in facts.responding_nodes

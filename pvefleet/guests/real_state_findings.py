@@ -8,7 +8,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.runs.last_shutdown import is_start_pending
 from pvefleet.core.advice import Fix, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -114,7 +113,7 @@ def stopped_ha_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
     Lost quorum, a missing CRM master, an unresponsive LRM and disarmed HA have findings of their own.
     """
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     if not (ha.quorate and ha.has_active_master and ha.manager) or ha.manager.disarm:
         return
     read = {node.name for node in facts.responding_nodes if node.guest_processes and node.guest_processes.value}

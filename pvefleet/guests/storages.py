@@ -15,7 +15,7 @@ from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import FREE_SPACE_UNKNOWN, STORAGE_NEARLY_FULL
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.coverage import FALSE_VALUES, first_volume, is_shared, is_volume
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 
 RamStates = Mapping[int, tuple[str, int]]
 """For each VMID, the storage on which the VM's RAM is saved and the size in bytes."""
@@ -45,7 +45,7 @@ def ram_state_volumes(conf: GuestConf) -> frozenset[str]:
 
 def shared_storages(facts: ClusterFacts, guest: Guest) -> tuple[str, ...]:
     """Return the shared storages that hold a guest's disks. *facts* must hold REPLICATION."""
-    known = cached_replication_view(facts).storages or {}
+    known = replication_view(facts).storages or {}
     used = storages_of(guest.conf) if guest.conf else frozenset[str]()
     return tuple(sorted(name for name in used if name in known and is_shared(known[name])))
 
@@ -136,7 +136,7 @@ def _risks(
 
 def _ram_state_bytes(facts: ClusterFacts, guests: Iterable[Guest], memory: RamStates) -> Mapping[tuple[str, str], int]:
     """Return the bytes of RAM state to be saved, by node and storage. A shared storage receives those of all nodes."""
-    known = cached_replication_view(facts).storages or {}
+    known = replication_view(facts).storages or {}
     sums: dict[tuple[str, str], int] = {}
     for guest in guests:
         if guest.vmid not in memory:

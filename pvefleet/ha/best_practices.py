@@ -28,7 +28,7 @@ from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.guests.replicas.coverage import is_shared, local_disks
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.ha.estimate import check_target_fit, estimate_placement, guest_size
 from pvefleet.ha.forecast import PredictedOutcome
 from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
@@ -76,7 +76,7 @@ def best_practice_findings(
     checked only if HA keeps them running. *reported* contains the IDs of guests that the caller has already reported
     as unable to leave their node.
     """
-    ha = build_ha_model(facts, members)
+    ha = build_ha_model(facts)
     yield from watchdog_findings(ha)
     protected = tuple(_started_resources(facts, ha))
     if protected:
@@ -93,13 +93,13 @@ def best_practice_findings(
 
 
 def _started_resources(facts: ClusterFacts, ha: HaModel) -> Iterator[_StartedResource]:
-    storages = cached_replication_view(facts).storages
+    storages = replication_view(facts).storages
     if not ha.resources or storages is None:
         return
     nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
     allowed = allowed_nodes_by_sid(ha)
     replica_nodes: dict[int, set[str]] = defaultdict(set)
-    for job in cached_replication_view(facts).jobs:
+    for job in replication_view(facts).jobs:
         if job.remove_job is None:
             replica_nodes[job.guest].add(job.target)
     for guest in guest_inventory(facts).guests:
@@ -201,7 +201,7 @@ def _fix_for_pinned_guest(
             ),
         )
         return fix, {"name": f"home-{vmid}", "guest": vmid, "node": node}
-    storages, working = cached_replication_view(facts).storages or {}, _active_storages(facts)
+    storages, working = replication_view(facts).storages or {}, _active_storages(facts)
     disks = list(local_disks(conf, storages)) if conf else []
     if not resource.needs.node_bound:
         used = {disk.name.partition(":")[0] for disk in disks}
@@ -244,7 +244,7 @@ def _active_storages(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
 def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each storage that is not enabled or not active on a node where HA may start its guests."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    configured, working = cached_replication_view(facts).storages or {}, _active_storages(facts)
+    configured, working = replication_view(facts).storages or {}, _active_storages(facts)
     for name, users in _group_by_use(protected, lambda resource: resource.needs.storages):
         storage = configured.get(name)
         if storage is None or storage.disabled:

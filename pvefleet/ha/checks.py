@@ -24,7 +24,7 @@ from pvefleet.ha.suspended_rules import suspended_rule_findings
 def ha_report(facts: ClusterFacts) -> HaReport:
     """Return the report of ``ha.status``. Requires the HA section, and HA_HISTORY for the last failover."""
     members = membership(facts)
-    view = build_ha_model(facts, members)
+    view = build_ha_model(facts)
     judged = evaluate_rules(view)
     services = service_rows(facts, view, judged)
     findings = [*_underlying_findings(facts, members), *_all_ha_findings(facts, members, view, judged, services)]
@@ -46,7 +46,7 @@ def ha_report(facts: ClusterFacts) -> HaReport:
 def ha_rules_report(facts: ClusterFacts) -> HaRulesReport:
     """Return the report of ``ha.rules``."""
     members = membership(facts)
-    view = build_ha_model(facts, members)
+    view = build_ha_model(facts)
     judged = evaluate_rules(view)
     rules = [evaluation for evaluation in judged if evaluation.constraint.kind is not RuleKind.GROUP]
     services = service_rows(facts, view, rules)
@@ -62,7 +62,7 @@ def ha_rules_report(facts: ClusterFacts) -> HaRulesReport:
 def ha_groups_report(facts: ClusterFacts) -> HaGroupsReport:
     """Return the report of ``ha.groups``."""
     members = membership(facts)
-    view = build_ha_model(facts, members)
+    view = build_ha_model(facts)
     judged = evaluate_rules(view)
     groups = [evaluation for evaluation in judged if evaluation.constraint.kind is RuleKind.GROUP]
     services = service_rows(facts, view, groups)
@@ -77,15 +77,15 @@ def ha_groups_report(facts: ClusterFacts) -> HaGroupsReport:
     )
 
 
-def ha_summary(facts: ClusterFacts, members: Membership) -> HaSummary:
+def ha_summary(facts: ClusterFacts) -> HaSummary:
     """Return the one-line summary of HA for a cluster-wide report."""
-    view = build_ha_model(facts, members)
+    view = build_ha_model(facts)
     return summarize_ha(view, service_rows(facts, view, evaluate_rules(view)))
 
 
 def ha_findings(facts: ClusterFacts, members: Membership) -> tuple[Finding, ...]:
     """Return only the findings about HA, for a report that already has those about nodes, quorum and pmxcfs."""
-    view = build_ha_model(facts, members)
+    view = build_ha_model(facts)
     judged = evaluate_rules(view)
     return sort_by_severity(_all_ha_findings(facts, members, view, judged, service_rows(facts, view, judged)))
 

@@ -7,7 +7,6 @@ carries out a command only if the resource is in state ``started`` or ``stopped`
 from __future__ import annotations
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -31,7 +30,7 @@ def crm_accepts_commands(facts: ClusterFacts) -> Verdict:
 
     A disarmed CRM drops commands. Without HA resources there is no active master, and the first command activates one.
     """
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.manager is None:
         return unmet("the CRM status (manager_status) could not be read")
     if view.manager.disarm:
@@ -45,7 +44,7 @@ def crm_accepts_commands(facts: ClusterFacts) -> Verdict:
 
 def resource_accepts_commands(facts: ClusterFacts, *, sid: str) -> Verdict:
     """Check that the resource is in its requested state, ``started`` or ``stopped``, in which HA accepts commands."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     service, wanted = view.services.get(sid), _target_state(view, sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")
@@ -63,7 +62,7 @@ def _target_state(view: HaModel, sid: str) -> str:
 
 def is_resource_on_node(facts: ClusterFacts, *, sid: str, node: str) -> Verdict:
     """Check that HA has moved the resource to *node*. If the resource is back on its old node, the move has failed."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     service = view.services.get(sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")

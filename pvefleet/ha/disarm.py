@@ -8,7 +8,6 @@ from typing import ClassVar
 
 from pvefleet.cluster.cluster_health import offline_and_unreachable
 from pvefleet.cluster.ha_model import HaModel, build_ha_model, is_natively_disarmed
-from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import named
@@ -225,7 +224,7 @@ def _pending_changes(facts: ClusterFacts, view: HaModel) -> Iterator[GuestPromis
 
 
 def _require_ha_model(facts: ClusterFacts) -> HaModel:
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.files is None:
         raise Refused("the HA configuration (/etc/pve/ha) could not be read on any node")
     return view

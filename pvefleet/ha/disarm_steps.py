@@ -166,7 +166,7 @@ def is_safe_to_arm(facts: ClusterFacts) -> Verdict:
 
 def no_resource_in_transition(facts: ClusterFacts) -> Verdict:
     """Check that no HA resource is migrating, being relocated, waiting for fencing or being recovered."""
-    services = build_ha_model(facts, membership(facts)).services.values()
+    services = build_ha_model(facts).services.values()
     moving = next((service for service in services if service.state in _TRANSITION_STATES), None)
     return unmet(f"HA resource {moving.sid} is still in state {moving.state}") if moving else MET
 
@@ -184,7 +184,7 @@ def are_other_nodes_members(facts: ClusterFacts, *, offline: Sequence[str]) -> V
 
 def no_resource_must_move(facts: ClusterFacts, *, offline: Sequence[str]) -> Verdict:
     """Check that no HA resource is in transition, or still has to leave a node that is offline or in maintenance."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     for service in view.services.values():
         if service.state == "started" and service.node in offline:
             return unmet(f"HA has not recovered {service.sid} from offline node {service.node} yet")
@@ -195,7 +195,7 @@ def no_resource_must_move(facts: ClusterFacts, *, offline: Sequence[str]) -> Ver
 
 def is_ha_armed(facts: ClusterFacts) -> Verdict:
     """Check that the manager status no longer marks HA as disarmed."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.manager is None:
         return unmet("the CRM status (manager_status) could not be read")
     return unmet(f"HA is {view.manager.disarm.state}") if view.manager.disarm else MET
@@ -206,7 +206,7 @@ def are_lrms_reporting(facts: ClusterFacts) -> Verdict:
     offline = expected.offline_nodes(facts)
     if not offline:
         return cluster_health.is_ha_settled(facts)
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.has_resources and not view.has_active_master:
         return unmet("no CRM master is active")
     unresponsive = next((lrm.name for lrm in view.lrms if lrm.name not in offline and not lrm.is_fresh), None)
@@ -220,7 +220,7 @@ def are_resources_protected(facts: ClusterFacts) -> Verdict:
 
     Resources on an offline node are exempt, because they stay frozen until the node returns.
     """
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     stay_frozen = frozen_on_offline_nodes(facts, view)
     frozen = next(
         (service for service in view.services.values() if service.state == "freeze" and service.sid not in stay_frozen),

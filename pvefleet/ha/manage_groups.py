@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
@@ -115,7 +114,7 @@ class _ManageGroup(Procedure[Premise]):
         return ha, with_group(facts, ha, self.group, premise.after, members)
 
     def _change(self, facts: ClusterFacts) -> tuple[HaModel, Premise]:
-        ha = build_ha_model(facts, membership(facts))
+        ha = build_ha_model(facts)
         require_group_support(ha, self.group)
         before = configured_groups(ha).get(self.group)
         resources = ha.resources or {}

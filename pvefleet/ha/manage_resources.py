@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
@@ -29,7 +28,8 @@ from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, jobs_of
+from pvefleet.guests.replicas.model import replication_view
+from pvefleet.guests.replicas.snapshot_disks import jobs_of
 from pvefleet.guests.selector import parse
 from pvefleet.guests.steps import guest_state, pending_imports
 from pvefleet.guests.steps.state_deviations import GuestPromise
@@ -148,7 +148,7 @@ class _ManageGuests(Procedure[Premise]):
         return match_guests(facts, parse(self.guests)).guests
 
     def _changes(self, facts: ClusterFacts) -> tuple[HaModel, tuple[ResourceChange, ...]]:
-        ha = build_ha_model(facts, membership(facts))
+        ha = build_ha_model(facts)
         if ha.resources is None:
             raise Refused("the HA resource configuration could not be read")
         changes = []
@@ -216,7 +216,7 @@ class AddGuests(_ManageGuests):
         """Also yield a finding for each guest that HA could not start on another node."""
         yield from _ManageGuests.findings(self, facts)
         new = {change.sid for change in self._changes(facts)[1]}
-        storages = cached_replication_view(facts).storages
+        storages = replication_view(facts).storages
         for guest in self._selected_guests(facts):
             if sid_of(guest) not in new or guest.conf is None or storages is None:
                 continue

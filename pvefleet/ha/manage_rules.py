@@ -117,7 +117,7 @@ class _ManageRule(Procedure[Premise]):
         return estimate.predicted_moves(facts, ha, with_rules(facts, ha, {self.rule: after}))
 
     def _change(self, facts: ClusterFacts) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
-        ha = build_ha_model(facts, membership(facts))
+        ha = build_ha_model(facts)
         require_rule_support(ha, self.rule)
         before = configured_rules(ha).get(self.rule)
         return ha, before, self.new_settings(facts, ha, before)

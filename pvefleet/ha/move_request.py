@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
@@ -83,7 +82,7 @@ class MoveRequest:
 
     def moving_sids(self, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the guest's resource ID, followed by those of the guests that move with it."""
-        view = build_ha_model(facts, membership(facts))
+        view = build_ha_model(facts)
         sid = _resolve_sid(facts, view, self.guest)
         return (sid, *_kept_together_with(_active_rules(view), sid))
 
@@ -104,7 +103,7 @@ class MoveRequest:
 
         *planned_moves* maps other HA resources to the nodes to which they are going to move.
         """
-        if self.node not in (build_ha_model(facts, membership(facts)).available_nodes or ()):
+        if self.node not in (build_ha_model(facts).available_nodes or ()):
             return f"{self.node} is not available to HA"
         for other in self.moving_sids(facts):
             if planned_moves.get(other, self.node) != self.node:
@@ -112,7 +111,7 @@ class MoveRequest:
         return next((finding.message for finding in self._rule_findings(facts, planned_moves)), "")
 
     def _rule_findings(self, facts: ClusterFacts, planned_moves: Mapping[str, str]) -> Iterator[Finding]:
-        view = build_ha_model(facts, membership(facts))
+        view = build_ha_model(facts)
         sid, *along = self.moving_sids(facts)
         rules = _active_rules(view)
         for rule in rules:
@@ -133,7 +132,7 @@ class MoveRequest:
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the guest's current node and the node on which the command runs."""
-        view = build_ha_model(facts, membership(facts))
+        view = build_ha_model(facts)
         sid = _resolve_sid(facts, view, self.guest)
         service, resource = view.services.get(sid), (view.resources or {}).get(sid)
         if service is None or resource is None or view.manager is None:

@@ -8,7 +8,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step
@@ -270,7 +269,7 @@ def _start_step(premise: Premise, current: HaSettings | None) -> Step:
 
 def _has_no_other_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings) -> Verdict:
     """Check that the operator has not added the removed resource again with other settings, which must be kept."""
-    resources = build_ha_model(facts, membership(facts)).resources or {}
+    resources = build_ha_model(facts).resources or {}
     if sid not in resources or has_settings(facts, sid=sid, wanted=wanted).met:
         return MET
     return failed_permanently(f"{sid} is an HA resource again, with other settings")
@@ -286,18 +285,18 @@ def _start_attempt_over(facts: ClusterFacts, *, sid: str) -> Verdict:
 
 
 def _has_start_begun(facts: ClusterFacts, *, sid: str) -> Verdict:
-    service = build_ha_model(facts, membership(facts)).services.get(sid)
+    service = build_ha_model(facts).services.get(sid)
     return MET if service and service.state != STOPPED else unmet(f"the CRM has not begun to start {sid} yet")
 
 
 def _is_error_cleared(facts: ClusterFacts, *, sid: str) -> Verdict:
-    service = build_ha_model(facts, membership(facts)).services.get(sid)
+    service = build_ha_model(facts).services.get(sid)
     return unmet(f"HA resource {sid} is still in error state") if service and service.state == "error" else MET
 
 
 def is_resource_reset(facts: ClusterFacts, *, sid: str) -> Verdict:
     """Check that the CRM has cleared the resource's error or has stopped looking for a recovery node."""
-    service = build_ha_model(facts, membership(facts)).services.get(sid)
+    service = build_ha_model(facts).services.get(sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")
     return MET if service.state == STOPPED else unmet(f"HA resource {sid} is still in state {service.state}")

@@ -8,7 +8,6 @@ from enum import StrEnum
 
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -79,7 +78,7 @@ class StuckResource:
 
 def diagnose_resource(facts: ClusterFacts, selector: str) -> StuckResource:
     """Return the HA state of the single guest that the selector *selector* matches. Requires :data:`READS`."""
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     guests = match_guests(facts, parse(selector)).guests
     if ha.resources is None or ha.manager is None or not guests:
         raise Refused("the HA status or the guest list could not be read")

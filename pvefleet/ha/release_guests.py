@@ -15,7 +15,6 @@ from functools import partial
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import NextStep, native_step
 from pvefleet.engine import attempts
@@ -54,7 +53,7 @@ class ResourceInError:
 
 def resources_in_error(facts: ClusterFacts, *, sids: Iterable[str]) -> tuple[ResourceInError, ...]:
     """Return those resources in *sids* that are in state ``error``."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     resources = view.resources or {}
     managed = view.has_active_master and not (view.manager and view.manager.disarm)
     return tuple(
@@ -75,7 +74,7 @@ def requested_state(facts: ClusterFacts, *, sid: str) -> str:
 
     Raise ValueError if the HA resource configuration could not be read.
     """
-    resources = build_ha_model(facts, membership(facts)).resources
+    resources = build_ha_model(facts).resources
     if resources is None:
         raise ValueError("the HA resource configuration could not be read")
     return (resources[sid].state or "started") if sid in resources else ""
@@ -103,7 +102,7 @@ def _has_one_of(facts: ClusterFacts, sid: str, states: Collection[str]) -> Verdi
 
 def is_released_by_crm(facts: ClusterFacts, *, sid: str) -> Verdict:
     """Check that the CRM no longer manages the resource. Until then, the LRM may still start the guest."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.manager is None and view.has_resources:
         return unmet("the CRM status (manager_status) could not be read")
     service = view.services.get(sid)

@@ -12,7 +12,6 @@ from functools import partial
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.runs.storage import prefer_writable
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
@@ -88,7 +87,7 @@ def settings_of(resource: HaResource) -> HaSettings:
 
 def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None) -> Verdict:
     """Check that the resource has the *wanted* settings or, if *wanted* is None, that it is not an HA resource."""
-    resources = build_ha_model(facts, membership(facts)).resources
+    resources = build_ha_model(facts).resources
     if resources is None:
         return unmet("the HA resource configuration could not be read")
     current = settings_of(resources[sid]) if sid in resources else None
@@ -101,7 +100,7 @@ def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None) ->
 
 def has_reached_state(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
     """Check that the CRM has brought the resource to *state*. An empty *state* means that it no longer manages it."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     service = view.services.get(sid)
     if state in ("", IGNORED):
         return MET if service is None else unmet(f"the CRM still manages {sid}")
@@ -117,7 +116,7 @@ def has_reached_state(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
 
 def is_ha_not_disarmed(facts: ClusterFacts) -> Verdict:
     """Check that HA is not disarmed. While it is, commands succeed but are lost or wait until HA is armed."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     return unmet(f"HA is {view.manager.disarm.state}") if view.manager and view.manager.disarm else MET
 
 

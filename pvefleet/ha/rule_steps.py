@@ -8,7 +8,6 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
@@ -35,7 +34,7 @@ _CRM_REACTION_SECONDS = 15.0
 
 def has_rule_settings(facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group: bool) -> Verdict:
     """Check that the rule or group has the *wanted* settings or, if *wanted* is None, that it does not exist."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     try:
         current = (configured_groups if group else configured_rules)(view).get(name)
     except Refused as refused:
@@ -50,7 +49,7 @@ def has_rule_settings(facts: ClusterFacts, *, name: str, wanted: RuleSettings | 
 
 def is_rule_applied(facts: ClusterFacts, *, name: str) -> Verdict:
     """Check that the CRM does not drop the rule, as it does with an enabled rule that conflicts with another."""
-    all_rules, dropped, _ = resolve_rules(build_ha_model(facts, membership(facts)))
+    all_rules, dropped, _ = resolve_rules(build_ha_model(facts))
     for rule in all_rules:
         if rule.kind is not RuleKind.GROUP and rule.name == name and rule.key in dropped:
             return unmet(f"the CRM ignores HA rule {name}: {dropped[rule.key][0]}")

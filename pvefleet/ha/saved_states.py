@@ -7,7 +7,6 @@ ignored guest themselves. The requested states are saved in a file in /etc/pve, 
 from __future__ import annotations
 
 from pvefleet.cluster.ha_model import SAVED_STATES_FILE, HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.procedure import Command
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -75,7 +74,7 @@ def has_saved_states(view: HaModel) -> bool:
 
 def are_states_restored(facts: ClusterFacts) -> Verdict:
     """Check that the saved requested states have been restored."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.files is None:
         return unmet("the HA configuration (/etc/pve/ha) could not be read on any node")
     return unmet("the HA resources are still set to ignored") if has_saved_states(view) else MET
@@ -83,7 +82,7 @@ def are_states_restored(facts: ClusterFacts) -> Verdict:
 
 def are_all_resources_ignored(facts: ClusterFacts) -> Verdict:
     """Check that every resource is set to ``ignored``, except those in state ``error``, which reject the change."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.resources is None:
         return unmet("the HA resource configuration could not be read")
     in_error = {service.sid for service in view.services.values() if service.state == "error"}

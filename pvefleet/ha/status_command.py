@@ -18,7 +18,7 @@ from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.real_state_findings import stopped_ha_guest_findings
 from pvefleet.guests.replicas.coverage import coverage_findings
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.selector import ALL_GUESTS, parse
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.checks import ha_report
@@ -41,9 +41,9 @@ def ha_status(fleet: Fleet, text: str = ALL_GUESTS) -> HaReport:
 def ha_status_report(facts: ClusterFacts) -> HaReport:
     """Build the report of ``ha.status`` from *facts*, including the best-practice findings."""
     report, members = ha_report(facts), membership(facts)
-    ha = build_ha_model(facts, members)
+    ha = build_ha_model(facts)
     cover = coverage_findings(
-        cached_replication_view(facts), ha, allowed_nodes_by_sid(ha), facts.cluster or facts.here or "cluster"
+        replication_view(facts), ha, allowed_nodes_by_sid(ha), facts.cluster or facts.here or "cluster"
     )
     missing_replicas = [finding for finding in cover if finding.code == HA_NODE_WITHOUT_REPLICA]
     findings = [*report.findings, *stopped_ha_guest_findings(facts), *best_practice_findings(facts, members)]

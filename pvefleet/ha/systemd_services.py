@@ -12,7 +12,6 @@ from collections.abc import Collection, Sequence
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model, is_lrm_cleanly_stopped
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.releases import lacks_disarm_command
 from pvefleet.cluster.verdict import MET, Verdict, unmet
@@ -52,7 +51,7 @@ def all_support_disarm(facts: ClusterFacts) -> bool:
 
 def service_stop_order(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the online nodes in the order in which their HA services are stopped: the master last."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     master = view.manager.master_node if view.manager else None
     return tuple(sorted(expected.online_nodes(facts), key=lambda name: (name == master, name)))
 
@@ -86,7 +85,7 @@ def can_stop_ha_services(facts: ClusterFacts, *, offline: Collection[str] = ()) 
     The command queue must be empty. If a stopping LRM began a queued migration, neither the migration nor the stop
     would finish. The nodes in *offline* are skipped.
     """
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     queue = view.files.commands.value if view.files else None
     if queue is None:
         return unmet("the CRM command queue could not be read")
@@ -134,7 +133,7 @@ def _unknown_state_message(node: str) -> str:
 def are_lrms_active(facts: ClusterFacts) -> Verdict:
     """Check that the LRM is active on every online node. An LRM that is still stopping does not count."""
     online = expected.online_nodes(facts)
-    for lrm in build_ha_model(facts, membership(facts)).lrms:
+    for lrm in build_ha_model(facts).lrms:
         if lrm.name in online and lrm.units is None:
             return unmet(_unknown_state_message(lrm.name))
         if lrm.name in online and lrm.units and lrm.units.lrm != "active":

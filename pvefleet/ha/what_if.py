@@ -59,7 +59,7 @@ class Scenario:
 def simulate_scenario(facts: ClusterFacts, scenario: Scenario) -> WhatIfReport:
     """Simulate the scenario. Requires the HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM sections."""
     members = membership(facts)
-    current = simulated = build_ha_model(facts, members)
+    current = simulated = build_ha_model(facts)
     if facts.responding_nodes and (current.resources is None or current.available_nodes is None):
         require_read(facts, "ha.files", "quorum", "members")
         raise Refused("the HA resources or the HA node states could not be read")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from parsers.manager_status import ServiceStatus
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import COMMANDS_WAKE_CRM_SINCE, pve_release
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.program import PROGRAM
@@ -31,7 +30,7 @@ def crm_stays_idle(facts: ClusterFacts) -> bool:
     """
     releases = [pve_release(node) for node in facts.responding_nodes]
     all_old = bool(releases) and all(release and release < COMMANDS_WAKE_CRM_SINCE for release in releases)
-    return _is_ha_unused(build_ha_model(facts, membership(facts))) and (all_old or is_two_node_without_qdevice(facts))
+    return _is_ha_unused(build_ha_model(facts)) and (all_old or is_two_node_without_qdevice(facts))
 
 
 def _is_ha_unused(view: HaModel) -> bool:
@@ -47,7 +46,7 @@ def crm_node_state(view: HaModel, node: str) -> str:
 
 def in_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that maintenance mode is requested, and that both the CRM and the node's LRM have entered it."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node not in view.manager.maintenance_requested:
@@ -64,7 +63,7 @@ def ha_guests_have_left(facts: ClusterFacts, *, node: str) -> Verdict:
 
     The watchdog state in ``ha-manager status`` is only inferred, so the node's own state is used.
     """
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     released = any(lrm.name == node and lrm.watchdog is not None and not lrm.watchdog.armed for lrm in view.lrms)
     if released and _is_ha_unused(view):
         return MET
@@ -129,7 +128,7 @@ def in_service(facts: ClusterFacts, *, node: str) -> Verdict:
 
     For a node that is offline, only the first condition can be checked.
     """
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node in view.manager.maintenance_requested:
@@ -141,7 +140,7 @@ def in_service(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def accepts_guests(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the CRM reports *node* as online and that it is not being drained. This applies to all guests."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     state = crm_node_state(view, node)
     if state == "online" and view.manager is not None and node in view.manager.maintenance_requested:
         return unmet(f"maintenance mode was requested for {node}")

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes import ssh_trust
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
@@ -84,7 +83,7 @@ def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Drain
     """Return the plan for draining *node*, based on the verdicts on its guests."""
     if not (member := has_quorum(facts, node=node)).met:
         raise Refused(member.why, hint=suggest(f"{PROGRAM} cluster.status"))
-    through = resource_steps.ha_manager_node(facts, build_ha_model(facts, membership(facts)))
+    through = resource_steps.ha_manager_node(facts, build_ha_model(facts))
     if not through:
         raise Refused("cannot send commands to HA: pmxcfs (/etc/pve) is not writable on any node")
     stopped = {guest.vmid for guest, _ in verdicts.stops}
@@ -122,7 +121,7 @@ def fails_back(view: HaModel) -> frozenset[str]:
 
 def _without_failback(facts: ClusterFacts, verdicts: GuestVerdicts) -> dict[int, str]:
     """Return the guests that stay where HA moves them, each with that node. A restored rule overrides failback."""
-    returning = {sid.partition(":")[2] for sid in fails_back(build_ha_model(facts, membership(facts)))}
+    returning = {sid.partition(":")[2] for sid in fails_back(build_ha_model(facts))}
     returning |= set(map(str, verdicts.by_suspending))
     return {move.vmid: move.target for move in verdicts.by_ha if str(move.vmid) not in returning}
 

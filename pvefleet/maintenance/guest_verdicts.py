@@ -148,7 +148,7 @@ def _verdicts(
     facts: ClusterFacts, node: str, options: DrainOptions, relocations: tuple[tuple[int, str], ...]
 ) -> GuestVerdicts:
     relocated = dict(relocations)
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     found = _judge_with_rules(facts, node, options, ha, relocated)
     if found.blocked and ha.files and ha.files.options.scheduling == BASIC:
         static = with_static_scheduler(with_suspended(ha, found.suspended))

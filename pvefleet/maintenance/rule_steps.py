@@ -10,7 +10,6 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.engine.expected_findings import Expected
@@ -103,7 +102,7 @@ def _configured(view: HaModel, rule: SuspendedRule) -> Constraint | None:
 
 def _is_unchanged(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
     """Check that the rule is in force with the planned comment, so that restoring it reverts only this run's change."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     current = _configured(view, rule)
     if current is None:
         return unmet(f"{rule.label} was not found")
@@ -112,7 +111,7 @@ def _is_unchanged(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
 
 
 def _has_been_suspended(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     current = _configured(view, rule)
     if current is None:
         return unmet(f"{rule.label} was not found")
@@ -122,7 +121,7 @@ def _has_been_suspended(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
 
 def _has_been_restored(facts: ClusterFacts, *, rule: SuspendedRule, pve_name: str) -> Verdict:
     """Check that the rule is in force without a marker, unless it was removed, or suspended for another node since."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     if (view.groups if rule.is_group else view.rules) is None:
         return unmet("the HA configuration could not be read")
     current = _configured(view, rule)
@@ -135,7 +134,7 @@ def _has_been_restored(facts: ClusterFacts, *, rule: SuspendedRule, pve_name: st
 
 def _guests_are_placed(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
     """Check that HA is not moving any of the rule's guests, and is not about to."""
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     current = _configured(view, rule)
     if (view.groups if rule.is_group else view.rules) is None or view.manager is None:
         return unmet("the HA configuration or the CRM status could not be read")
@@ -154,7 +153,7 @@ def _is_safe_to_restore(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
     """Check that HA has finished moving the rule's guests, and that the rule sends none to a node that is unfit."""
     if not (placed := _guests_are_placed(facts, rule=rule)).met:
         return placed
-    view = build_ha_model(facts, membership(facts))
+    view = build_ha_model(facts)
     for finding in move_findings(facts, view, with_suspended(view, (rule,), suspended=False)):
         if finding.code == RULE_MOVES_GUEST_TO_UNFIT_NODE:
             return failed_permanently(f"{rule.label} stays suspended, because {finding.message}")

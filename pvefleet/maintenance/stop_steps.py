@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import duration
@@ -178,7 +177,7 @@ def _holds_or_stopped(facts: ClusterFacts, *, checks: tuple[Check, ...], sid: st
 
 def _requested_state(facts: ClusterFacts, sid: str) -> str | None:
     """Return the requested state of an HA resource; None if it was not read or is no longer configured."""
-    resource = (build_ha_model(facts, membership(facts)).resources or {}).get(sid)
+    resource = (build_ha_model(facts).resources or {}).get(sid)
     return settings_of(resource).state if resource else None
 
 

@@ -11,7 +11,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes import ssh_trust
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, is_blocked
@@ -147,7 +146,7 @@ class Undrain(Procedure[UndrainPlan]):
         """Return the guests to migrate, start and verify."""
         if not (member := gates.has_quorum(facts, node=self.node)).met:
             raise Refused(member.why, hint=suggest(f"{PROGRAM} cluster.status"))
-        inventory, view = guest_inventory(facts), build_ha_model(facts, membership(facts))
+        inventory, view = guest_inventory(facts), build_ha_model(facts)
         if not inventory.known or view.resources is None:
             raise Refused(
                 "the guest list or the HA configuration could not be read", hint=suggest(f"{PROGRAM} cluster.status")
@@ -227,7 +226,7 @@ class Undrain(Procedure[UndrainPlan]):
             yield Lane((ceph_steps.unset_noout_when_healthy(premise.noout),))
 
     def _outlook(self, facts: ClusterFacts) -> _Outlook:
-        view = build_ha_model(facts, membership(facts))
+        view = build_ha_model(facts)
         elsewhere = {guest.vmid: guest for guest in guest_inventory(facts).guests if guest.node != self.node}
         by_ha, staying = self._ha_returns(facts, view, elsewhere)
         decided = {guest.vmid for guest in by_ha} | staying.keys()
@@ -288,14 +287,14 @@ class Undrain(Procedure[UndrainPlan]):
 
 def _has_left_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that maintenance mode is no longer requested. It fails permanently, because no later step disables it."""
-    manager = build_ha_model(facts, membership(facts)).manager
+    manager = build_ha_model(facts).manager
     requested = manager is not None and node in manager.maintenance_requested
     return failed_permanently(f"{node} is still in maintenance mode") if requested else MET
 
 
 def _can_still_return(facts: ClusterFacts, *, node: str, promises: tuple[GuestPromise, ...]) -> Verdict:
     """Check that HA has been asked for what *promises* need. After a refused step it has not, and waiting is futile."""
-    resources = build_ha_model(facts, membership(facts)).resources or {}
+    resources = build_ha_model(facts).resources or {}
     not_requested = any(
         promise.running and promise.sid in resources and resources[promise.sid].state in ("stopped", "disabled")
         for promise in promises

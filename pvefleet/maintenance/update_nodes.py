@@ -14,7 +14,7 @@ from typing import ClassVar
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import is_standalone_host, membership
+from pvefleet.cluster.membership import is_standalone_host
 from pvefleet.cluster.quorum import qdevice, votes
 from pvefleet.cluster.quorum.timers import cluster_timers
 from pvefleet.cluster.runs.report import Details
@@ -278,7 +278,7 @@ def _services_are_active(facts: ClusterFacts, *, node: str, services: Sequence[s
 
 def _lrm_has_resumed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the LRM has restarted, and that the CRM has unfrozen the node's HA resources."""
-    model = build_ha_model(facts, membership(facts))
+    model = build_ha_model(facts)
     if model.has_resources and any(
         lrm.name == node and lrm.status and lrm.status.mode == "restart" for lrm in model.lrms
     ):

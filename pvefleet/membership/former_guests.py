@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.standing import cluster_conf
 from pvefleet.cluster.unreplicated import displaced_guests, overwrite_cause
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
@@ -22,7 +21,7 @@ from pvefleet.findings.preflight import GUESTS_UNDER_SAME_NODE_NAME
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas.coverage import dataset_of, local_disks
 from pvefleet.guests.replicas.lost_disks import datasets_of_guest, guests_without_disks
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool, unavailable_pool
 from pvefleet.membership.join_premise import InheritedGuests
 
@@ -67,7 +66,7 @@ def former_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFa
 
 
 def _check_disks(facts: ClusterFacts, node: str, vmid: int) -> FormerGuest:
-    view = cached_replication_view(facts)
+    view = replication_view(facts)
     conf, storages, owner = view.configs.get(vmid), view.storages, view.owners.get(node)
     if conf is None or storages is None:
         return FormerGuest(vmid, Disks.NOT_CHECKED, "disks not checked: its configuration was not read")
@@ -133,7 +132,7 @@ def former_guest_findings(facts: ClusterFacts, node: NodeFacts, members: Sequenc
 
 def overwritten_data_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
     """Yield a finding for each volume on *node* of a guest that was recovered elsewhere and replicates back to it."""
-    owner = cached_replication_view(facts).owners.get(node.name)
+    owner = replication_view(facts).owners.get(node.name)
     if owner is None or not owner.disks:
         return
     for guest in displaced_guests(facts, node.name):
@@ -159,8 +158,8 @@ def _vmids(guests: Sequence[FormerGuest]) -> str:
 
 def inherited_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFacts]) -> InheritedGuests:
     """Sort the guests that *node* inherits by what they need after the join. Templates never run and are omitted."""
-    view = cached_replication_view(facts)
-    resources = (build_ha_model(facts, membership(facts)).resources or {}).values()
+    view = replication_view(facts)
+    resources = (build_ha_model(facts).resources or {}).values()
     managed = {resource.vmid for resource in resources if resource.state != "ignored"}
     onboot, others, unverified = list[int](), list[int](), list[int]()
     for guest in former_guests(facts, node, members):

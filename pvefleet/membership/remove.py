@@ -13,7 +13,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.membership import newest_corosync_conf
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.quorum import votes
 from pvefleet.cluster.quorum.timers import cluster_timers
@@ -173,7 +173,7 @@ class RemoveNode(Procedure[RemovePremise]):
         pve_names = {node.name: node.pve_name for node in facts.nodes}
         vote_totals = removal.votes_after_each_removal(facts, self.nodes, with_qdevice=not runs)
         verdicts = guest_verdicts(facts, self.nodes[0], ALL_GUESTS) if self._needs_drain(facts) else None
-        manager = build_ha_model(facts, membership(facts)).manager
+        manager = build_ha_model(facts).manager
         return RemovePremise(
             leaving=tuple(
                 LeavingNode(node, pve_names[node], through, staying, lowered_votes, before, after)

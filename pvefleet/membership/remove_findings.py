@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import is_in_nodelist, membership
+from pvefleet.cluster.membership import is_in_nodelist
 from pvefleet.cluster.nodes import references as node_references
 from pvefleet.cluster.nodes.standing import node_standing
 from pvefleet.cluster.quorum import expected_votes as expected
@@ -104,7 +104,7 @@ def _dead_node_findings(
 
 def _last_copy_findings(facts: ClusterFacts, node: NodeFacts, names: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if the dead *node* may hold the only data of guests that belong to other nodes."""
-    view = replication_view(facts, membership(facts))
+    view = replication_view(facts)
     copied = {job.guest for job in view.jobs if effective_target(view, job) == node.name}
     dropped = [replica for replica in last_copy.replicas_on_nodes(facts, names) if replica[0] in copied]
     lost = [f"{finding.subject}: {', '.join(finding.evidence)}" for finding in last_copy.findings(facts, dropped)]
@@ -145,7 +145,7 @@ def _running_node_findings(
 
 def _recovery_lines(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> Iterator[str]:
     """Yield lines that list which of a dead node's guests HA recovers and which need manual recovery."""
-    managed = build_ha_model(facts, membership(facts)).resources
+    managed = build_ha_model(facts).resources
     if managed is None:
         yield "could not determine which of these guests are HA resources"
         return
@@ -161,7 +161,7 @@ def _recovery_lines(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> I
 def _migration_commands(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[str]:
     """Yield the commands that migrate a node's guests: one per HA resource, and one loop per kind of non-HA guest."""
     target = facts.node(staying[0]).pve_name
-    managed = build_ha_model(facts, membership(facts)).resources or {}
+    managed = build_ha_model(facts).resources or {}
     running = node.guest_processes.value if node.guest_processes else None
     others: dict[tuple[str, bool], list[str]] = {}
     for vmid, kind in removal.guests_owned_by(facts, node.pve_name):

@@ -11,7 +11,6 @@ from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import CONNTRACK_SINCE, release_of
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step
@@ -213,7 +212,7 @@ def destination(
         to=to,
         mode=mode,
         storages=cluster_storages(facts),
-        ha=build_ha_model(facts, membership(facts)),
+        ha=build_ha_model(facts),
         place=next((target_node(facts, to) for node in facts.responding_nodes if node.name == to), None),
         pools={node.name: pool_of(facts, node.name) for node in facts.responding_nodes},
         view=view,

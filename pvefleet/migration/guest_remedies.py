@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping
 from shlex import quote
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark, run_next
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, with_program_name
@@ -156,7 +155,7 @@ def migration_hint(facts: ClusterFacts, vmid: int, target: str) -> Fix:
 
 def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[Fix]:
     """Yield a remedy for each obstacle on the node that has the fewest."""
-    service = build_ha_model(facts, membership(facts)).services.get(sid_of(guest))
+    service = build_ha_model(facts).services.get(sid_of(guest))
     if service is not None and service.state == "error":
         yield (pvefleet_step("Recover {guests} from the HA error state", f"pvefleet ha.recover {guest.vmid}"),)
     elif fits and all(fit.obstacles for fit in fits.values()):

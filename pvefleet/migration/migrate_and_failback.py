@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes import ssh_trust
 from pvefleet.cluster.releases import release_of
 from pvefleet.cluster.runs import detached_tasks as detached
@@ -166,7 +165,7 @@ class _MigrationProcedure(Procedure[Premise]):
         yield from dict.fromkeys(finding for order in _orders(plan) for finding in order.findings(facts))
 
     def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
-        plan, now = self._plan(facts), replication_view(facts, membership(facts)).clock
+        plan, now = self._plan(facts), replication_view(facts).clock
         return Details(
             guests=(
                 *(_with_unread_version(facts, guest, self._row(guest)) for guest in plan.migrations),
@@ -194,7 +193,7 @@ class _MigrationProcedure(Procedure[Premise]):
         along = (promise for order in (*premise.orders, *premise.spread_orders) for promise in order.promises(""))
         lines = migration_impact((*migrations, *along))
         if replicas := [replica.guest for replica in premise.from_copies]:
-            now = int(replication_view(facts, membership(facts)).clock)
+            now = int(replication_view(facts).clock)
             lines += (*impact_line("recovered from a replica", replicas), worst_loss(replicas, now))
         discarded = (guest for guest in migrations if f"{UNREPLICATED_DATA}:{guest.vmid}" in self.accepted)
         lines += impact_line(f"unreplicated data on {self.to} is overwritten", discarded)

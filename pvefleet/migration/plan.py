@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
@@ -148,7 +147,7 @@ class Placement:
 
 
 def _is_managed_by_ha(facts: ClusterFacts, guest: Guest) -> bool:
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     return ha.resources is not None and bool(why_left_to_ha(guest, ha)[0])
 
 

@@ -20,7 +20,7 @@ _SHOWN_IN_TABLE = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK}
 def replication_list(facts: ClusterFacts) -> ReplicationListReport:
     """Build the ``replication.list`` report: the configured jobs, and problems with their configuration."""
     members = membership(facts)
-    view = replication_view(facts, members)
+    view = replication_view(facts)
     config_findings = [*file_findings(facts, members, view), *configuration_findings(view)]
     findings = [
         *unreachable_node_findings(facts, members),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.unread_sources import require_read, timeout_findings
 from pvefleet.core.errors import ExitCode, UsageError
@@ -19,7 +18,7 @@ _SHOWN_LINES = 6
 
 def log_owner(facts: ClusterFacts, job: str) -> str | None:
     """Return the node that runs *job*; None if no node does, or if the guest list could not be read."""
-    view = replication_view(facts, membership(facts))
+    view = replication_view(facts)
     known, holders = {configured.id for configured in view.jobs}, _nodes_with_log(view, job)
     if job not in known and not holders:
         require_read(facts, "replication.jobs")
@@ -35,7 +34,7 @@ def replication_log(
 
     *full_log* is the complete log of that job, if it was read.
     """
-    view = replication_view(facts, membership(facts))
+    view = replication_view(facts)
     names = [configured.id for configured in view.jobs]
     if view.file is None:
         names = sorted({name for owner in view.owners.values() for name in owner.logs or {}})

@@ -13,8 +13,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.jobs import JOB_CANNOT_RUN_NOW
 from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import JobPlace, Owner, ReplicationView
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import JobPlace, Owner, ReplicationView, replication_view
 from pvefleet.replication.log_lines import diagnostic_lines, failure_reason
 from pvefleet.replication.rows import why_job_cannot_run
 
@@ -116,7 +115,7 @@ def _elapsed(owner: Owner, started_at: float) -> str:
 
 
 def _owner(facts: ClusterFacts, place: JobPlace) -> Owner | None:
-    return cached_replication_view(facts).owners.get(place.owner)
+    return replication_view(facts).owners.get(place.owner)
 
 
 def _state(owner: Owner | None, place: JobPlace) -> ReplicationState | None:

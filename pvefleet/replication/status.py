@@ -42,9 +42,9 @@ _CLUSTER_CODE_PREFIXES = ("NOD", "QUO", "COR", "PMX", "CLK", "CLU")
 """Code prefixes of the cluster findings that affect replication."""
 
 
-def replication_summary(facts: ClusterFacts, members: Membership) -> ReplicationSummary:
+def replication_summary(facts: ClusterFacts) -> ReplicationSummary:
     """Return the one-line replication summary for ``cluster.status``."""
-    view = replication_view(facts, members)
+    view = replication_view(facts)
     return _summary(view, job_rows(view))
 
 
@@ -58,7 +58,7 @@ def replication_findings(
     that HA may choose but where the guest cannot start). *rpo_seconds* is the maximum age of a replica; if it is None,
     the age is not checked.
     """
-    view = replication_view(facts, members)
+    view = replication_view(facts)
     findings = _findings(facts, members, view, job_rows(view), rpo_seconds)
     explained = set(_CONSEQUENCES)
     if all(node.replication.jobs.kind is ProblemKind.SKIPPED for node in facts.responding_nodes if node.replication):
@@ -84,7 +84,7 @@ def replication_report(
     from pvefleet.guests.selector import ALL_GUESTS
 
     members = membership(facts)
-    view = replication_view(facts, members)
+    view = replication_view(facts)
     rows = job_rows(view)
     findings = _cluster_findings(facts, members)
     if selector is not None and (selector.text != ALL_GUESTS or on):
@@ -123,7 +123,7 @@ def _findings(
     rows: Sequence[JobRow],
     rpo_seconds: float | None,
 ) -> tuple[Finding, ...]:
-    ha = build_ha_model(facts, members) if any(node.ha is not None for node in facts.responding_nodes) else None
+    ha = build_ha_model(facts) if any(node.ha is not None for node in facts.responding_nodes) else None
     power_on = tuple(power_on_findings(facts))
     explained = _explained_by_nodes(facts, view, power_on)
     about_jobs = (*job_findings(view, rows, rpo_seconds=rpo_seconds), *configuration_findings(view))

@@ -107,7 +107,7 @@ def predict_recovery(
             facts, node, [guest for guest in guests if guest.node == node], doubts, foreign_storages
         )
         rows += [with_restore_test(_with_history(row, history.get(row.vmid)), tests[row.vmid]) for row in node_rows]
-    view = replication_view(facts, membership(facts))
+    view = replication_view(facts)
     # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
     sources_not_recorded = any(finding.code == SOURCE_NOT_RECORDED for finding in findings)
     findings += () if sources_not_recorded else doubt_findings(doubts, report=True)
@@ -168,7 +168,7 @@ def _drill_node(
     predictions = predict_ha_guests(facts, node)
     backups = newest_backups(facts, excluded_node=node, excluded_storages=foreign_storages)
     doubts.update(decision.doubts)
-    manager = build_ha_model(facts, membership(facts)).manager
+    manager = build_ha_model(facts).manager
     ha_seconds = _HA_SECONDS_CRM_LOST if manager and manager.master_node == node else _HA_SECONDS
     # These nodes are not considered as targets, although they may be able to take a guest.
     undecided = [

@@ -28,7 +28,7 @@ from pvefleet.guests.backup.restore_tests import last_test_of_config
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup, newest_points
@@ -91,7 +91,7 @@ class _SiteDrill:
     ) -> None:
         assert options.source is not None
         self._facts, self._options, self._rpo = facts, options, objectives.backup_rpo_seconds
-        self.source, self._view = options.source, cached_replication_view(facts)
+        self.source, self._view = options.source, replication_view(facts)
         self._is_source_known = source_guests is not None
         self._guests = {guest.vmid: guest for guest in guest_inventory(source_guests).guests} if source_guests else {}
         self._omitted = _guests_without_objective(source_guests, objectives.backup_exempt) if source_guests else set()

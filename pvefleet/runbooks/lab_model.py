@@ -23,7 +23,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.replicas.coverage import is_shared
 from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 
 LabRequest = tuple[str, ...]
 """A request to the lab, such as ``("shell", NODE, TEXT)`` or ``("kill", NODE)``."""
@@ -52,7 +52,7 @@ class LabModel:
 
 def model_lab(facts: ClusterFacts) -> LabModel:
     """Return a lab that models the cluster with all nodes up. *facts* must have the sections that a runbook reads."""
-    record, replication = newest_corosync_conf(facts), cached_replication_view(facts)
+    record, replication = newest_corosync_conf(facts), replication_view(facts)
     if record is None or replication.storages is None:
         message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
         raise Refused(message, hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"))
@@ -82,7 +82,7 @@ def model_lab(facts: ClusterFacts) -> LabModel:
             for text in (shlex.join((*create, *schedule)), _REPLICATE.format(job=job.id))
         ]
         orders += [("shell", first, f"pvesr disable {job.id}")] if job.disabled else []
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     orders += [
         ("shell", first, f"cat >/etc/pve/ha/{name}.cfg", text)
         for name, text in _ha_files(ha, pve_names).items()

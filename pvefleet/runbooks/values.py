@@ -25,7 +25,7 @@ from pvefleet.failover.decision import Relocated
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startup_of
 from pvefleet.guests.steps import import_commands
 from pvefleet.ha.rule_request import sid_of
@@ -245,7 +245,7 @@ def nodes_with_unread_pools(facts: ClusterFacts) -> tuple[str, ...]:
 
 def unread_config_files(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the files in /etc/pve that no node provided, and without which template values are wrongly empty."""
-    replication, ha = cached_replication_view(facts), build_ha_model(facts, membership(facts))
+    replication, ha = replication_view(facts), build_ha_model(facts)
     shared = {
         "storage.cfg": replication.storages,
         "replication.cfg": replication.file,
@@ -265,7 +265,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
     for node in nodes.values():
         node.others = [other for other in ranked if other is not node]
     guests = _guests(facts, nodes)
-    replication = cached_replication_view(facts)
+    replication = replication_view(facts)
     jobs = [
         JobValue(job.id, guests[job.guest], nodes[target], job.schedule or "*/15", not job.disabled)
         for job in replication.jobs
@@ -306,7 +306,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
 
 def _deleted_guest(facts: ClusterFacts, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
     """Return a guest without a configuration. Its replication jobs may still exist."""
-    jobs = [job for job in cached_replication_view(facts).jobs if job.guest == vmid and job.target in nodes]
+    jobs = [job for job in replication_view(facts).jobs if job.guest == vmid and job.target in nodes]
     last_nodes = (*(job.source or "" for job in jobs), backup_to_restore(facts, vmid, "")[0], *nodes)
     guest = GuestValue(str(vmid), next(nodes[name] for name in last_nodes if name in nodes), exists=False)
     guest.jobs = [JobValue(job.id, guest, nodes[job.target], job.schedule or "*/15", not job.disabled) for job in jobs]
@@ -314,7 +314,7 @@ def _deleted_guest(facts: ClusterFacts, nodes: Mapping[str, NodeValue], vmid: in
 
 
 def _add_ha_rules(facts: ClusterFacts, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
-    ha, pve_names = build_ha_model(facts, membership(facts)), {name: node.pve for name, node in nodes.items()}
+    ha, pve_names = build_ha_model(facts), {name: node.pve for name, node in nodes.items()}
     for node in nodes.values():
         node.ha_rules = list(rules_using_node(ha, node.name, pve_names))
     managed = {guest.sid: guest for guest in guests.values() if guest.ha}
@@ -367,10 +367,10 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
         prediction = predictions(guest.node, drained=guest.state is not GuestState.STOPPED).get(guest.vmid)
         return (prediction.target or "") if prediction else ""
 
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     resources = ha.resources or {}
     remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
-    storages = cached_replication_view(facts).storages or {}
+    storages = replication_view(facts).storages or {}
     values: dict[int, GuestValue] = {}
     for guest in (guest for guest in guest_inventory(facts).guests if guest.node in nodes and guest.outside is None):
         resource, conf = resources.get(sid_of(guest)), guest.conf

@@ -9,7 +9,8 @@ from parsers.storage_cfg import Storage
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.coverage import dataset_of, local_disks, split_properties
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node
+from pvefleet.guests.replicas.model import replication_view
+from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.snapshots.saved_ram import can_save_ram
 
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|mp)[0-9]+|efidisk0|tpmstate0|rootfs")
@@ -28,7 +29,7 @@ _PREVENTS_SAVING_RAM = re.compile(r"hostpci[0-9]+|virtiofs[0-9]+|amd-sev|intel-t
 
 def snapshot_blockers(facts: ClusterFacts, guests: Iterable[Guest], *, ram: bool) -> Mapping[int, str]:
     """Return the guests that cannot be snapshotted, each with the reason. *facts* need REPLICATION_CONFIG."""
-    storages = cached_replication_view(facts).storages
+    storages = replication_view(facts).storages
     found = {}
     for guest in guests:
         reasons = list(_disk_blockers(guest, storages)) if storages is not None else []
@@ -44,7 +45,7 @@ def name_conflicts_on_disk(facts: ClusterFacts, guests: Iterable[Guest], name: s
 
     *facts* need REPLICATION_CONFIG and ZFS.
     """
-    storages, found = cached_replication_view(facts).storages or {}, {}
+    storages, found = replication_view(facts).storages or {}, {}
     for guest in guests:
         pool = pools_by_node(facts).get(guest.node)
         if pool is None or guest.conf is None or any(snapshot.name == name for snapshot in guest.conf.snapshots):

@@ -33,7 +33,7 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.replicas import lost_disks, snapshot_disks
 from pvefleet.guests.replicas.lost_disks import WithoutDisks
-from pvefleet.guests.replicas.model import JobPlace
+from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.replicas.snapshot_disks import jobs_of, jobs_to_run_first
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.steps import guest_marks
@@ -352,7 +352,7 @@ def deletion_steps(planned: GuestDeletions, *, wait: float, max_parallel: int) -
 
 def job_to_run(facts: ClusterFacts, place: JobPlace) -> JobToRun:
     """Return the job with the start time of its last run and the timeout for its next run."""
-    view = snapshot_disks.cached_replication_view(facts)
+    view = replication_view(facts)
     since, _ = run_checks.last_run_start(view, place)
     return JobToRun(place, since, run_checks.run_timeout(view, place))
 

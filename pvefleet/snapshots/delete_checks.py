@@ -25,9 +25,8 @@ from pvefleet.findings.snapshots import (
 )
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.lost_disks import guests_without_disks
-from pvefleet.guests.replicas.model import JobPlace
+from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.replicas.snapshot_disks import (
-    cached_replication_view,
     datasets_without_snapshot,
     jobs_to_run_first,
     snapshots_on_all_disks,
@@ -225,13 +224,13 @@ def unread_replica_finding(node: str) -> Finding:
 
 def why_job_cannot_run(facts: ClusterFacts, place: JobPlace) -> Finding | None:
     """Return the finding that explains why a replication job cannot run, or None."""
-    job = next(job for job in cached_replication_view(facts).jobs if job.id == place.job)
-    return next(run_blocker_findings(cached_replication_view(facts), job, place.owner), None)
+    job = next(job for job in replication_view(facts).jobs if job.id == place.job)
+    return next(run_blocker_findings(replication_view(facts), job, place.owner), None)
 
 
 def may_pause(facts: ClusterFacts, guest: Guest) -> bool:
     """Check whether *guest* is a running VM with internal qcow2 snapshots. Such a VM pauses while one is deleted."""
-    storages = cached_replication_view(facts).storages or {}
+    storages = replication_view(facts).storages or {}
     if guest.conf is None or not can_save_ram(guest):
         return False
     return any(

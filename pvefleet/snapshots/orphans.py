@@ -15,11 +15,10 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.replicas.coverage import dataset_of
 from pvefleet.guests.replicas.lost_disks import guests_without_disks, lost_disk_findings
-from pvefleet.guests.replicas.model import ReplicationView
+from pvefleet.guests.replicas.model import ReplicationView, replication_view
 from pvefleet.guests.replicas.snapshot_disks import (
     REPLICATION_PREFIX,
     RESERVED_NAMES,
-    cached_replication_view,
     datasets_without_snapshot,
     pools_by_node,
     zfs_datasets,
@@ -72,7 +71,7 @@ def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()
         *pools_by_node(facts),
         *(node.name for node in facts.responding_nodes if node.volumes and node.volumes.value is not None),
     }
-    disk_findings = lost_disk_findings(cached_replication_view(facts), lost.values(), {})
+    disk_findings = lost_disk_findings(replication_view(facts), lost.values(), {})
     shared = common_fields(
         facts, (*chosen.findings, *disk_findings, *unread), nodes_read=len(read), unparsable=chosen.unparsable
     )
@@ -122,12 +121,12 @@ def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[
     if guest.conf is None:
         return
     known = {snapshot.name for snapshot in guest.conf.snapshots} | RESERVED_NAMES
-    own_disks = zfs_datasets(guest.conf, cached_replication_view(facts).storages or {})
+    own_disks = zfs_datasets(guest.conf, replication_view(facts).storages or {})
     for dataset, names in disks.items():
         # Any other volume with this VMID may be a tool's backup, in which every snapshot is a restore point.
         tools = () if dataset in own_disks else tools_of_snapshots(names)
         for name in names:
-            kind = None if name in known or tool_of_snapshot(name) else _kind(name, cached_replication_view(facts))
+            kind = None if name in known or tool_of_snapshot(name) else _kind(name, replication_view(facts))
             if kind is not None:
                 yield _keep_for(tools, _orphan(facts, kind, (guest.node, guest.vmid), dataset, name))
     for snapshot in guest.conf.snapshots:
@@ -144,7 +143,7 @@ def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Dis
     further disks, and any replication snapshot may be the shared one.
     """
     latest = latest_common_snapshot([frozenset(names) for names in disks.values()])
-    incomplete = cached_replication_view(facts).storages is None or bool(unread_zfs_storages(facts, place[0]))
+    incomplete = replication_view(facts).storages is None or bool(unread_zfs_storages(facts, place[0]))
     for dataset, names in disks.items():
         tools = tools_of_snapshots(names)
         for name in filterfalse(tool_of_snapshot, names):
@@ -160,7 +159,7 @@ def _ram_orphans(
 
     *all_vmids* holds the VMIDs of all guests in the cluster, or is None to check only *guests*.
     """
-    storages = cached_replication_view(facts).storages
+    storages = replication_view(facts).storages
     if storages is None:
         # Without the storage definitions, volumes in a configuration cannot be mapped to datasets.
         return

@@ -21,7 +21,8 @@ from pvefleet.findings.snapshots import BOOKMARKS_BLOCK_ROLLBACK, REPLICA_SNAPSH
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.coverage import REPLICABLE, dataset_of
 from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
+from pvefleet.guests.replicas.model import replication_view
+from pvefleet.guests.replicas.snapshot_disks import pools_by_node, zfs_datasets
 from pvefleet.guests.replicas.unreplicated import replicated_datasets
 from pvefleet.guests.storages import volumes_of
 
@@ -63,7 +64,7 @@ def _blocker_cache(_facts: ClusterFacts) -> dict[tuple[int, frozenset[str]], Del
 
 
 def _deletion_blockers(facts: ClusterFacts, guest: Guest, snapshots: Sequence[GuestSnapshot]) -> DeletionBlockers:
-    storages = cached_replication_view(facts).storages
+    storages = replication_view(facts).storages
     # A guest's snapshots mostly refer to the same few disks, so each distinct option is evaluated only once.
     merged = GuestConf("", tuple({option for snapshot in snapshots for option in snapshot.options}), (), ())
     if storages is None:
@@ -206,7 +207,7 @@ def _newer_than(facts: ClusterFacts, node: str, points: RollbackPoints) -> Itera
 
 def _copies(facts: ClusterFacts, guest: Guest, datasets: Sequence[str]) -> Mapping[str, Sequence[str]]:
     """Map the guest's node to *datasets*, and each replication target to the datasets that are replicated."""
-    view = cached_replication_view(facts)
+    view = replication_view(facts)
     targets = [effective_target(view, job) for job in view.jobs if job.guest == guest.vmid and not job.remove_job]
     if not targets or guest.conf is None:
         return {guest.node: datasets}

@@ -52,9 +52,9 @@ from pvefleet.findings.snapshots import (
 from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks.removal import unlock_command
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.snapshot_disks import (
     REPLICATION_PREFIX,
-    cached_replication_view,
     jobs_of,
     pools_by_node,
     zfs_datasets,
@@ -334,11 +334,11 @@ def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
 
 def blocking_snapshots(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> BlockingSnapshots:
     """Return the newer snapshots that block a rollback to *snapshot*. *facts* need ZFS and REPLICATION."""
-    pool, storages = pools_by_node(facts).get(guest.node), cached_replication_view(facts).storages or {}
+    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages or {}
     snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.conf.snapshots} if guest.conf else {}
     newer = dict.fromkeys(_newer_in_chain(guest, snapshot, storages), 0)
     foreign = []
-    replication = cached_replication_view(facts)
+    replication = replication_view(facts)
     may_have_job = replication.file is None or any(job.guest == guest.vmid for job in replication.jobs)
     for dataset in zfs_datasets(snapshot, storages):
         on_disk = pool.snapshots.get(dataset, ()) if pool else ()
@@ -356,12 +356,12 @@ def blocking_snapshots(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapsho
 
 
 def _datasets(facts: ClusterFacts, snapshot: GuestSnapshot) -> tuple[str, ...]:
-    return zfs_datasets(snapshot, cached_replication_view(facts).storages or {})
+    return zfs_datasets(snapshot, replication_view(facts).storages or {})
 
 
 def _why_disks_unread(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> str:
     """Return why blockers on the ZFS disks to roll back would go unnoticed, or an empty string."""
-    if cached_replication_view(facts).storages is None:
+    if replication_view(facts).storages is None:
         return "storage.cfg could not be read"
     return references.why_unread(facts, guest.node, _datasets(facts, snapshot))
 

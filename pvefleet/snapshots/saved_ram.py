@@ -13,7 +13,7 @@ from pvefleet.findings.snapshots import SAVED_RAM_BREAKS_REPLICATION
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import memory_mib
 from pvefleet.guests.replicas.coverage import REPLICABLE, is_shared
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.storages import RamStates, storages_of
 
 _MIB = 2**20
@@ -45,7 +45,7 @@ def storage_of_memory(conf: GuestConf, storages: Mapping[str, Storage]) -> str:
 
 def saved_memory(facts: ClusterFacts, guests: Iterable[Guest]) -> RamStates:
     """Return the storage and the volume size for each of *guests* whose RAM can be saved."""
-    storages = cached_replication_view(facts).storages or {}
+    storages = replication_view(facts).storages or {}
     return {
         guest.vmid: (storage_of_memory(guest.conf, storages), (2 * (memory_mib(guest.conf) or 0) + _EXTRA_MIB) * _MIB)
         for guest in guests
@@ -67,7 +67,7 @@ def ram_replication_blockers(
 
 def memory_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Finding]:
     """Yield a finding for each replicated VM whose saved RAM could not be replicated. *facts* need REPLICATION."""
-    replication = cached_replication_view(facts)
+    replication = replication_view(facts)
     on_zfs = next((storage.id for storage in (replication.storages or {}).values() if storage.type == REPLICABLE), "")
     for vmid, reason in _ram_not_replicable(facts, guests).items():
         message = f"replication of VM {vmid} would fail: {reason}"
@@ -75,8 +75,8 @@ def memory_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Fi
 
 
 def _ram_not_replicable(facts: ClusterFacts, guests: Iterable[Guest]) -> Mapping[int, str]:
-    storages = cached_replication_view(facts).storages or {}
-    replicated = {job.guest for job in cached_replication_view(facts).jobs if not job.remove_job}
+    storages = replication_view(facts).storages or {}
+    replicated = {job.guest for job in replication_view(facts).jobs if not job.remove_job}
     found = {}
     for guest in guests:
         if guest.vmid in replicated and guest.conf is not None and can_save_ram(guest):

@@ -22,7 +22,8 @@ from pvefleet.findings.snapshots import (
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.locks.kinds import HIBERNATED, unlock_advice
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
+from pvefleet.guests.replicas.model import replication_view
+from pvefleet.guests.replicas.snapshot_disks import pools_by_node, zfs_datasets
 from pvefleet.guests.selection import SelectedGuests
 from pvefleet.guests.storages import volumes_of
 from pvefleet.snapshots.listing import taken_at
@@ -129,7 +130,7 @@ def time_spread_note(facts: ClusterFacts, vmids: Collection[int], *, name: str, 
 
 def _taken_on_disks(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> list[int]:
     """Return when the snapshot was taken on each disk, or an empty list if the time is unknown for any disk."""
-    pool, storages = pools_by_node(facts).get(guest.node), cached_replication_view(facts).storages
+    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages
     if pool is None or storages is None:
         return []
     on_zfs = zfs_datasets(snapshot, storages)

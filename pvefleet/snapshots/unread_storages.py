@@ -17,7 +17,8 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.coverage import REPLICABLE
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node
+from pvefleet.guests.replicas.model import replication_view
+from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.storages import volumes_of
 from pvefleet.snapshots.volume_orphans import storage_listings
 from pvefleet.snapshots.volume_snapshots import disk_name
@@ -48,7 +49,7 @@ def unread_storage_findings(
 
 def unread_volume_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
     """Yield a finding for each storage other than ZFS that should list a disk of *snapshot*, but does not."""
-    storages = cached_replication_view(facts).storages or {}
+    storages = replication_view(facts).storages or {}
     expected = (
         (guest.node, storage, volume)
         for storage, volume in volumes_of(snapshot)
@@ -65,7 +66,7 @@ def unread_zfs_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
         return ()
     return tuple(
         storage.id
-        for storage in (cached_replication_view(facts).storages or {}).values()
+        for storage in (replication_view(facts).storages or {}).values()
         if storage.type == REPLICABLE
         and not storage.disabled
         and (not storage.nodes or node.pve_name in storage.nodes)
@@ -86,7 +87,7 @@ def _findings(facts: ClusterFacts, expected: Iterable[tuple[str, str, str]]) -> 
 
 
 def _why_unread(facts: ClusterFacts, node: str, storage_id: str, volume: str) -> str:
-    storage = (cached_replication_view(facts).storages or {}).get(storage_id)
+    storage = (replication_view(facts).storages or {}).get(storage_id)
     if storage is not None and storage.type in _WITHOUT_SNAPSHOTS:
         return ""
     if storage is not None and storage.type == REPLICABLE:

@@ -10,7 +10,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.coverage import is_shared
-from pvefleet.guests.replicas.snapshot_disks import RESERVED_NAMES, cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
+from pvefleet.guests.replicas.snapshot_disks import RESERVED_NAMES
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import ram_state_volumes, uses_volume_chain, volumes_of
 from pvefleet.snapshots.report import Orphan, OrphanKind
@@ -44,7 +45,7 @@ def missing_guest_orphans(facts: ClusterFacts, guests: Iterable[Guest], on: Sequ
     all_vmids, shared_reported = {guest.vmid for guest in guests}, set[str]()
     for node in facts.responding_nodes:
         for listing in storage_listings(facts, node.name) if not on or node.name in on else ():
-            storage = (cached_replication_view(facts).storages or {}).get(listing.storage)
+            storage = (replication_view(facts).storages or {}).get(listing.storage)
             # All nodes report the same contents for a shared storage.
             if listing.storage in shared_reported:
                 continue
@@ -97,9 +98,7 @@ def _in_configuration(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot
     for disk in volumes_missing_snapshot(facts, guest, snapshot):
         force = f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {snapshot.name} --force 1"
         command = (
-            ""
-            if uses_volume_chain((cached_replication_view(facts).storages or {}).get(disk.partition(":")[0]))
-            else force
+            "" if uses_volume_chain((replication_view(facts).storages or {}).get(disk.partition(":")[0])) else force
         )
         yield Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, snapshot.name, None, command)
 
@@ -129,7 +128,7 @@ def _ram_orphan(kind: OrphanKind, place: tuple[str, int], listing: StorageVolume
 
 def _removal_command(facts: ClusterFacts, listing: StorageVolumes, snapshot: DiskSnapshot) -> str:
     """Return the command that removes a snapshot, or "" in a volume chain, where newer volumes may depend on it."""
-    storage = (cached_replication_view(facts).storages or {}).get(listing.storage)
+    storage = (replication_view(facts).storages or {}).get(listing.storage)
     if storage is None or uses_volume_chain(storage):
         return ""
     directory = f"{storage.get('path') or f'/mnt/pve/{listing.storage}'}/images"

@@ -17,7 +17,7 @@ from pvefleet.facts.section import Section
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.replicas.lost_disks import may_have_lost_disks
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.steps.pending_imports import endangered_guest_findings
 from pvefleet.status.duplicate_guests import duplicate_findings, suspected_duplicates
 from pvefleet.status.other_sites import linked_sites, other_site_findings, standby_findings
@@ -31,7 +31,7 @@ def complete_status(fleet: Fleet, facts: ClusterFacts) -> StatusReport:
     """Return the report for the *facts* of the first poll. Poll again if a suspected fault must be confirmed."""
     for_storage = _storage_sections(facts)
     # There may be thousands of configurations, so they are read only if a finding depends on them.
-    configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(cached_replication_view(facts)) else []
+    configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(replication_view(facts)) else []
     # A poll is not atomic: it can see a migration's last import together with the guest's arrival.
     confirm_import = any(finding.code == IMPORT_PENDING for finding in endangered_guest_findings(facts))
     locks, duplicates = suspected_locks(facts), suspected_duplicates(facts)
@@ -49,7 +49,7 @@ def complete_status(fleet: Fleet, facts: ClusterFacts) -> StatusReport:
         return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds, confirmed=confirmed)
     # The configurations only name the guests at risk. Advice about replication would distract from the fault.
     usual = _without(facts, *for_storage)
-    if may_have_lost_disks(cached_replication_view(usual)):
+    if may_have_lost_disks(replication_view(usual)):
         usual = _without(facts, STORAGE_STATES, SILENT_TASKS)
     return status_report(usual, rpo_seconds=fleet.policy.rpo_seconds, storage_facts=facts, confirmed=confirmed)
 

@@ -41,7 +41,7 @@ _HA = frozenset({"pve-ha-crm", "pve-ha-lrm"})
 def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
     """Yield the health problems of each node, and the differences between the nodes."""
     yield from _differences(facts, membership)
-    off = _stopped_ha_units(facts, membership)
+    off = _stopped_ha_units(facts)
     if off:
         subject = facts.cluster or facts.here or "cluster"
         evidence = [f"{unit} is inactive on {name}" for name, units in off.items() for unit in sorted(units)]
@@ -132,9 +132,9 @@ def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
         yield CONF_FAILS_RESTART.finding(node.name, message, [verdict.error])
 
 
-def _stopped_ha_units(facts: ClusterFacts, membership: Membership) -> Mapping[str, Collection[str]]:
+def _stopped_ha_units(facts: ClusterFacts) -> Mapping[str, Collection[str]]:
     """Return the cleanly stopped HA units of each node, but only if it is known that there are no HA resources."""
-    view = build_ha_model(facts, membership)
+    view = build_ha_model(facts)
     if view.resources is None or view.manager is None or view.has_resources:
         return {}
     stopped = {

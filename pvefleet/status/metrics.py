@@ -86,8 +86,8 @@ def metrics_text(facts: ClusterFacts, report: CheckReport, *, previous: str = ""
         *_quorum_samples(facts, members),
         *_node_samples(facts, members),
         *_link_samples(facts, members),
-        *_ha_samples(facts, members),
-        *_replication_samples(facts, members),
+        *_ha_samples(facts),
+        *_replication_samples(facts),
         *_backup_samples(facts),
     ]
     return "".join(f"{line}\n" for line in _lines(samples, cluster))
@@ -130,10 +130,10 @@ def _link_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sample]
         yield _sample("link_up", is_up, link=row.link, source=row.source, target=row.target)
 
 
-def _ha_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sample]:
+def _ha_samples(facts: ClusterFacts) -> Iterator[_Sample]:
     if not any(node.ha for node in facts.responding_nodes):
         return
-    model = build_ha_model(facts, members)
+    model = build_ha_model(facts)
     resources = service_rows(facts, model, ())
     summary = summarize_ha(model, resources)
     yield _sample("ha_state", 1, state=summary.state)
@@ -144,11 +144,11 @@ def _ha_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sample]:
         yield _sample("ha_resource_state", 1, resource=row.sid, state=row.state if summary.states else "unknown")
 
 
-def _replication_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sample]:
+def _replication_samples(facts: ClusterFacts) -> Iterator[_Sample]:
     if not any(node.replication for node in facts.responding_nodes):
         return
     # Without replication.cfg, a guest's former node may report the same job with an older time. The newest row wins.
-    rows = sorted(job_rows(replication_view(facts, members)), key=lambda row: _timestamp(row.last_sync) or 0)
+    rows = sorted(job_rows(replication_view(facts)), key=lambda row: _timestamp(row.last_sync) or 0)
     for (vmid, target), row in sorted({(row.guest, row.target): row for row in rows}.items()):
         yield _sample("replication_state", 1, vmid=vmid, target=target, state=row.state)
         yield _sample("replica_timestamp_seconds", _timestamp(row.last_sync), vmid=vmid, target=target)

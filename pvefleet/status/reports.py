@@ -210,10 +210,8 @@ def status_report(
         nodes=node_rows(facts, members),
         links=link_rows(facts, members),
         guests=guest_rows(facts),
-        ha=ha_summary(facts, members) if any(node.ha for node in facts.responding_nodes) else None,
-        replication=replication_summary(facts, members)
-        if any(node.replication for node in facts.responding_nodes)
-        else None,
+        ha=ha_summary(facts) if any(node.ha for node in facts.responding_nodes) else None,
+        replication=replication_summary(facts) if any(node.replication for node in facts.responding_nodes) else None,
         usage=usage_rows(facts),
     )
 

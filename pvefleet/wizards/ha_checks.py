@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import sort_by_severity
@@ -23,7 +24,7 @@ from pvefleet.findings.ha import (
 )
 from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.guests.replicas.coverage import coverage_findings
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.forecast import OutcomeKind
@@ -37,7 +38,6 @@ from pvefleet.status.design_checks import architecture_findings
 from pvefleet.wizards.ha_plan import HaPlan, is_managed, selected_guests, stage_procedure
 from pvefleet.wizards.ha_report import HaAnswers, HaStageKind, NodeLoss, Practice, PracticePoint
 from pvefleet.wizards.replica_nodes import replica_nodes
-from pvefleet.wizards.simulated_ha import view_of
 
 CODES = {
     Practice.VOTES: (TWO_NODES_WITHOUT_QDEVICE, EVEN_VOTES, REMAINING_NODES_LOSE_QUORUM),
@@ -56,7 +56,7 @@ def simulate_node_failures(projected: ClusterFacts) -> tuple[tuple[NodeLoss, ...
     found: list[Finding] = []
     without_node: list[str] = []
     replicas = replica_nodes(projected)
-    for node in sorted(view_of(projected).available_nodes or ()):
+    for node in sorted(build_ha_model(projected).available_nodes or ()):
         report = simulate_scenario(projected, Scenario(lost=(node,)))
         managed = [guest for guest in report.guests if guest.under_ha]
         recovered = [guest for guest in managed if guest.fate is OutcomeKind.RECOVERED and guest.runs]
@@ -97,7 +97,7 @@ def guests_to_start(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
 
 def guests_to_move(facts: ClusterFacts, projected: ClusterFacts) -> tuple[str, ...]:
     """Return the guests that HA moves because of the planned rules, each with its estimated target."""
-    before, after = (estimate_placement(state, view_of(state)).outcomes for state in (facts, projected))
+    before, after = (estimate_placement(state, build_ha_model(state)).outcomes for state in (facts, projected))
     return tuple(
         f"{sid} -> {outcome.target}"
         for sid, outcome in after.items()
@@ -113,17 +113,17 @@ def checklist_findings(facts: ClusterFacts, plan: HaPlan, failure_findings: Sequ
 
 
 def _all(facts: ClusterFacts, plan: HaPlan, failure_findings: Sequence[Finding]) -> Iterator[Finding]:
-    projected, ha = plan.projected, view_of(plan.projected)
+    projected, ha = plan.projected, build_ha_model(plan.projected)
     yield from architecture_findings(facts, membership(facts))
     yield from lrm_findings(facts, ha)
-    yield from conflict_findings(view_of(facts), ha)
+    yield from conflict_findings(build_ha_model(facts), ha)
     adding = [stage_procedure(stage) for stage in plan.stages if stage.kind is HaStageKind.ADD]
     of_new_guests = [finding for add in adding for finding in add.findings(facts)]
     yield from of_new_guests
     reported = {int(finding.subject) for finding in of_new_guests if finding.code == GUEST_BOUND_TO_ITS_NODE}
     yield from best_practice_findings(projected, membership(projected), reported=reported)
     yield from coverage_findings(
-        cached_replication_view(projected), ha, allowed_nodes_by_sid(ha), projected.cluster or "cluster"
+        replication_view(projected), ha, allowed_nodes_by_sid(ha), projected.cluster or "cluster"
     )
     yield from failure_findings
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
@@ -36,7 +36,7 @@ from pvefleet.ha.rule_settings import (
 )
 from pvefleet.wizards.ha_report import HaAnswers, HaStage, HaStageKind
 from pvefleet.wizards.replica_nodes import partly_replicated, ranked
-from pvefleet.wizards.simulated_ha import view_of, with_guests, with_members, with_rule
+from pvefleet.wizards.simulated_ha import with_guests, with_members, with_rule
 
 READS = (
     *(QUORUM, COROSYNC, HA, GUESTS, GUEST_CONFIGS),
@@ -72,17 +72,17 @@ def selected_guests(facts: ClusterFacts, text: str) -> tuple[Guest, ...]:
 
 def is_managed(facts: ClusterFacts, guest: Guest) -> bool:
     """Check whether a guest is already an HA resource."""
-    return sid_of(guest) in (view_of(facts).resources or {})
+    return sid_of(guest) in (build_ha_model(facts).resources or {})
 
 
 def supports_rules(facts: ClusterFacts) -> bool:
     """Check whether the cluster supports affinity rules. Proxmox VE 8 has only HA groups."""
-    return view_of(facts).all_support_rules is not False
+    return build_ha_model(facts).all_support_rules is not False
 
 
 def shutdown_policy(facts: ClusterFacts) -> str:
     """Return the current HA shutdown policy."""
-    files = view_of(facts).files
+    files = build_ha_model(facts).files
     return files.options.shutdown_policy if files else POLICIES[0]
 
 
@@ -90,7 +90,7 @@ def plan_ha(facts: ClusterFacts, answers: HaAnswers) -> HaPlan:
     """Return the stages that remain to be run, in order. Raise UsageError or Refused for invalid answers."""
     if answers.shutdown not in ("", *POLICIES):
         raise UsageError(f"shutdown must be one of {', '.join(POLICIES)}, not {answers.shutdown!r}")
-    guests, current = selected_guests(facts, answers.guests), view_of(facts)
+    guests, current = selected_guests(facts, answers.guests), build_ha_model(facts)
     if current.resources is None:
         raise Refused("the HA resource configuration could not be read")
     new = [guest for guest in guests if sid_of(guest) not in (current.resources or {})]
@@ -141,9 +141,9 @@ def _restricted(
         except Refused:
             # Rules and groups cannot be changed during an upgrade from Proxmox VE 8.
             continue
-        resources = view_of(facts).resources or {}
+        resources = build_ha_model(facts).resources or {}
         has_group = any(resources[sid_of(guest)].group for guest in guests)
-        if stage and (has_group or any(conflict_findings(view_of(facts), view_of(updated)))):
+        if stage and (has_group or any(conflict_findings(build_ha_model(facts), build_ha_model(updated)))):
             continue
         facts = updated
         stages += [stage] if stage else []
@@ -154,7 +154,7 @@ def _restricted(
 def validate_answers(facts: ClusterFacts, answers: HaAnswers) -> None:
     """Raise UsageError or Refused if the answers do not fit the cluster, or lead to rules that HA would ignore."""
     projected = plan_ha(facts, answers).projected
-    for finding in conflict_findings(view_of(facts), view_of(projected)):
+    for finding in conflict_findings(build_ha_model(facts), build_ha_model(projected)):
         raise UsageError(finding.message, hint=finding.evidence[0])
 
 
@@ -178,7 +178,7 @@ def _add_rule(
     if (together or apart) and len(guests) == 1:
         message = f"a resource affinity rule needs at least two guests, but only {guests[0].vmid} was given"
         raise UsageError(message, hint="separate the guests with commas")
-    view, named = view_of(facts), [str(guest.vmid) for guest in guests][:_MAX_IDS_IN_NAME]
+    view, named = build_ha_model(facts), [str(guest.vmid) for guest in guests][:_MAX_IDS_IN_NAME]
     name = "-".join((kind, *named))
     request = rules_command.parse_rule_options(
         guests=_vmids(guests), prefer=nodes, together=together, apart=apart, strict=strict
@@ -249,4 +249,6 @@ def manual_commands(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
     """Return the native commands that the operator must run, because pvefleet has no command for them."""
     if answers.shutdown in ("", shutdown_policy(facts)):
         return ()
-    return (f"On {view_of(facts).source_node}: pvesh set /cluster/options --ha shutdown_policy={answers.shutdown}",)
+    return (
+        f"On {build_ha_model(facts).source_node}: pvesh set /cluster/options --ha shutdown_policy={answers.shutdown}",
+    )

@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.placement.fit import Doubt
 from pvefleet.guests.placement.node_fit import needs_of
 from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.ha import rules_command
 from pvefleet.ha.node_selection import placement_constraints
 from pvefleet.ha.resource_steps import DISABLED, IGNORED
 from pvefleet.ha.rule_request import resolve_node_names, sid_of
-from pvefleet.wizards.simulated_ha import view_of
 
 
 def replica_nodes(facts: ClusterFacts) -> Mapping[int, frozenset[str]]:
     """Return the replication targets of each guest that has replicated local disks."""
-    replication = cached_replication_view(facts)
+    replication = replication_view(facts)
     targets: dict[int, set[str]] = defaultdict(set)
     for job in replication.jobs:
         if not job.remove_job:
@@ -39,7 +39,7 @@ def partly_replicated(
 
     Guests that are kept together must share one node affinity rule. They are yielded together, with their common nodes.
     """
-    ha, replicas = view_of(facts), replica_nodes(facts)
+    ha, replicas = build_ha_model(facts), replica_nodes(facts)
     resources, companions = ha.resources or {}, placement_constraints(ha).together_with
     managed = {sid_of(guest): guest for guest in guest_inventory(facts).guests if sid_of(guest) in resources}
     handled: set[str] = set()

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.inventory import Guest
@@ -15,14 +14,9 @@ from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.rule_settings import RuleSettings, with_group, with_rules
 
 
-def view_of(facts: ClusterFacts) -> HaModel:
-    """Return the merged HA state of the cluster."""
-    return build_ha_model(facts, membership(facts))
-
-
 def with_guests(facts: ClusterFacts, guests: Iterable[tuple[Guest, str]]) -> ClusterFacts:
     """Return the facts with *guests* added as HA resources, each with its requested state."""
-    view = view_of(facts)
+    view = build_ha_model(facts)
     new = {
         sid_of(guest): HaResource(sid_of(guest), sid_of(guest)[:2], guest.vmid, state, None, None, None, None, "")
         for guest, state in guests
@@ -32,12 +26,12 @@ def with_guests(facts: ClusterFacts, guests: Iterable[tuple[Guest, str]]) -> Clu
 
 def with_rule(facts: ClusterFacts, name: str, settings: RuleSettings) -> ClusterFacts:
     """Return the facts with one more rule."""
-    return _with_ha_config(facts, with_rules(facts, view_of(facts), {name: settings}))
+    return _with_ha_config(facts, with_rules(facts, build_ha_model(facts), {name: settings}))
 
 
 def with_members(facts: ClusterFacts, name: str, settings: RuleSettings, sids: tuple[str, ...]) -> ClusterFacts:
     """Return the facts with one more group, which contains the resources *sids*."""
-    return _with_ha_config(facts, with_group(facts, view_of(facts), name, settings, dict.fromkeys(sids, name)))
+    return _with_ha_config(facts, with_group(facts, build_ha_model(facts), name, settings, dict.fromkeys(sids, name)))
 
 
 def _with_ha_config(facts: ClusterFacts, view: HaModel) -> ClusterFacts:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.evidence.last_write import last_write_bounds
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World
@@ -14,6 +13,6 @@ def test_a_node_that_is_still_a_member_has_no_failure_time_and_may_have_written_
     world.add("vm:100", "pve02")
     facts = world.ha_facts()
 
-    bounds = last_write_bounds(build_ha_model(facts, membership(facts)), "pve02", missed=0, now=NOW, died=None)
+    bounds = last_write_bounds(build_ha_model(facts), "pve02", missed=0, now=NOW, died=None)
 
     assert (bounds.gone, bounds.latest) == (0, int(NOW))

@@ -364,7 +364,7 @@ def test_the_ha_summary_and_findings_for_cluster_reports_cover_errors_and_violat
     facts = world.facts(HA)
     members = membership(facts)
 
-    line = ha_summary(facts, members)
+    line = ha_summary(facts)
 
     assert (line.state, line.manager, line.services, line.violated) == (HaState.ARMED, "pve01", 3, 1)
     assert [ha_finding.code for ha_finding in ha_findings(facts, members)] == ["HAV-E-0003", "HAV-W-0016"]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.best_practices import watchdog_findings
 from tests.support.fixes import fix_problem
@@ -17,7 +16,7 @@ def watchdog_messages(node: str, watchdog: str) -> list[str]:
     world.add("vm:100", "pve01")
     world[node].overrides["ha-watchdog"] = (0, f"armed\n{watchdog}\n", "")
     facts = world.facts(HA)
-    findings = list(watchdog_findings(build_ha_model(facts, membership(facts))))
+    findings = list(watchdog_findings(build_ha_model(facts)))
     assert all(fix_problem(finding) == "" for finding in findings)
     return [finding.message for finding in findings]
 

@@ -7,7 +7,6 @@ import json
 
 import pytest
 
-from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.pve.ha import HA, HA_HISTORY
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report, ha_summary
@@ -186,7 +185,7 @@ def test_ha_status_shows_values_that_could_not_be_read_as_unknown(monkeypatch: p
 
 def summary_line(world: World) -> str:
     facts = world.facts(HA)
-    return ha_summary_text(ha_summary(facts, membership(facts))).plain
+    return ha_summary_text(ha_summary(facts)).plain
 
 
 def test_the_one_line_ha_summary_shows_state_master_resource_counts_and_violations() -> None:

@@ -15,8 +15,8 @@ from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.placement.replica_space import capacity_findings
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.guests.replicas.jobs import JobSettings
-from pvefleet.guests.replicas.model import JobPlace
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node
+from pvefleet.guests.replicas.model import JobPlace, replication_view
+from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration
@@ -69,7 +69,7 @@ def test_a_replica_that_would_use_the_pool_reserve_is_refused_unless_accepted(ch
 @pytest.mark.parametrize(("free_gib", "fits"), [(9.1, False), (9.3, True)])
 def test_replication_and_migration_apply_the_same_free_space_limit(free_gib: float, *, fits: bool) -> None:
     facts = cluster(free_gib).replication(ZFS)
-    view = cached_replication_view(facts)
+    view = replication_view(facts)
     needs = needs_from_config(100, "qemu", view.configs[100], view.storages or {})
 
     migration = target_node(facts, "pve03").capacity_problem(needs, start=False, source=pools_by_node(facts)["pve01"])

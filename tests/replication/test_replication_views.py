@@ -185,7 +185,7 @@ def test_the_replication_summary_counts_jobs_by_state_and_names_the_oldest_repli
     world.job("102-0", "pve02", disable=True)
     facts = world.replication()
 
-    summary = replication_summary(facts, membership(facts))
+    summary = replication_summary(facts)
 
     assert (summary.seen_by, summary.jobs) == ("pve01", 3)
     assert [(state_count.state, state_count.jobs) for state_count in summary.states] == [

@@ -14,7 +14,6 @@ from zoneinfo import ZoneInfo
 import jsonschema
 import pytest
 
-from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.replication.explain_schedule import schedule_report
 from pvefleet.replication.job_list import replication_list
@@ -152,7 +151,7 @@ def test_unknown_job_fields_are_null_in_the_replication_status_json(monkeypatch:
 def test_the_replication_summary_line_shows_job_counts_and_the_oldest_replica() -> None:
     def line(world: World) -> str:
         facts = world.replication()
-        return summary_line(replication_summary(facts, membership(facts))).plain
+        return summary_line(replication_summary(facts)).plain
 
     assert line(make_storage_world(3)) == "no jobs"
     world = make_storage_world(3)

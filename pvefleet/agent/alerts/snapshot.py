@@ -156,7 +156,7 @@ class _Locator:
 
     def __init__(self, facts: ClusterFacts) -> None:
         members = membership(facts)
-        view = replication_view(facts, members)
+        view = replication_view(facts)
         names = [node.name for node in facts.nodes]
         self._by_subject: dict[str, set[str]] = {}
         for vmid in view.guests or ():

@@ -170,7 +170,7 @@ def _node_down_fix(facts: ClusterFacts, membership: Membership, node: NodeFacts,
     # No guest can be started without quorum. Restoring quorum comes first and has its own finding.
     if not any(part.quorate for part in membership.partitions):
         return _CHECK_THE_NODE, _THEN_CONFIRM, _FIND_CAUSE
-    recovered_by_ha, protection = _recovered_by_ha(facts, membership), protection_fix(facts, node.name)
+    recovered_by_ha, protection = _recovered_by_ha(facts), protection_fix(facts, node.name)
     managed = vmids & (recovered_by_ha or set())
     # HA may recover a guest while the node boots, and replication would then overwrite the guest's old volumes.
     is_quorum_forced = _is_quorum_forced(facts, membership)
@@ -187,12 +187,12 @@ def _node_down_fix(facts: ClusterFacts, membership: Membership, node: NodeFacts,
     return *(before_removal or (_CHECK_THE_NODE,)), _FIND_CAUSE, _REMOVE
 
 
-def _recovered_by_ha(facts: ClusterFacts, membership: Membership) -> set[int] | None:
+def _recovered_by_ha(facts: ClusterFacts) -> set[int] | None:
     """Return the guests that HA recovers when their node fails, or None if the HA resources were not read.
 
     HA leaves a resource in error state where it is.
     """
-    ha = build_ha_model(facts, membership)
+    ha = build_ha_model(facts)
     in_error = {sid for sid, service in ha.services.items() if service.state == "error"}
     if ha.resources is None:
         return None

@@ -198,7 +198,7 @@ def corosync_restart_order(facts: ClusterFacts, nodes: Sequence[str] = ()) -> tu
     """
     members = membership(facts)
     names = tuple(nodes) or tuple(peer.name for peer in members.peers)
-    view = build_ha_model(facts, members)
+    view = build_ha_model(facts)
     master = view.manager.master_node if view.manager else None
     released = {lrm.name for lrm in view.lrms if lrm.watchdog is not None and not lrm.watchdog.armed}
     risk = {name: (name == facts.here, name == master, name not in released) for name in names}

@@ -307,5 +307,5 @@ def _is_ha_irrelevant(facts: ClusterFacts, *, boots: Mapping[str, str]) -> Verdi
     """Check that HA is not in use, or that the nodes have been powered off."""
     if _have_been_off(facts, boots=boots).met:
         return MET
-    is_used = build_ha_model(facts, membership(facts)).has_resources or cluster_health.armed_nodes(facts)
+    is_used = build_ha_model(facts).has_resources or cluster_health.armed_nodes(facts)
     return unmet("HA is in use") if is_used else MET

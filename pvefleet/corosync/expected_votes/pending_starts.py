@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
@@ -15,7 +14,7 @@ _STARTED = (None, "started", "enabled")
 
 def describe_pending_starts(facts: ClusterFacts, present: Collection[str]) -> Iterator[str]:
     """Yield the lines of a plan that name the guests that will start once the *present* nodes are quorate."""
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     nodes = {node.name: node for node in facts.responding_nodes if node.name in present}
     lines = [line for node in nodes.values() for line in _onboot_lines(node, ha)]
     lines += [

@@ -12,7 +12,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.usage import ROOT_DISK, STATISTICS, Usage
 from pvefleet.facts.storage.mounts import MOUNTS, mount_of
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.storages import uses_volume_chain
 
 FULL_SHARE = 0.95
@@ -41,7 +41,7 @@ def storage_usage(facts: ClusterFacts, node: NodeFacts) -> dict[str, Usage]:
     if node.room and node.room.storages.value is not None:
         rows = node.room.storages.value
         return {row.name: Usage(row.total * 1024, (row.total - row.available) * 1024) for row in rows if row.total}
-    seen, configured = node.get(STATISTICS), cached_replication_view(facts).storages
+    seen, configured = node.get(STATISTICS), replication_view(facts).storages
     published = seen.value.storages if seen and seen.value else {}
     # pmxcfs keeps the last value of a storage for some minutes after it was removed or disabled.
     return {

@@ -19,7 +19,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.facts.storage.mounts import MOUNTS, Mount, is_below, mount_of
 from pvefleet.guests.replicas.coverage import first_volume, is_volume
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.storages import storages_of
 
 SECTIONS = (REPLICATION, GUEST_CONFIGS, MOUNTS, BLOCK_DEVICES)
@@ -122,7 +122,7 @@ def on_block_device(facts: ClusterFacts, node: NodeFacts, device: str) -> AtRisk
 
 def node_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
     """Return the storages that are configured for *node*. Guests keep using a storage after it is disabled."""
-    storages = cached_replication_view(facts).storages or {}
+    storages = replication_view(facts).storages or {}
     return [storage for storage in storages.values() if not storage.nodes or node.pve_name in storage.nodes]
 
 
@@ -153,7 +153,7 @@ def _on_mounts(facts: ClusterFacts, node: NodeFacts, is_affected: Callable[[Moun
 
 def _guests(facts: ClusterFacts, node: NodeFacts, storages: Collection[str], has_path: Callable[[str], bool]) -> AtRisk:
     """Return the guests of *node* with a disk on one of *storages*, or with a host path that *has_path* selects."""
-    view = cached_replication_view(facts)
+    view = replication_view(facts)
     disks = _disks_by_node(facts).get(node.name, [])
     vmids = [
         vmid
@@ -175,7 +175,7 @@ class _Disks:
 @cached_per_facts
 def _disks_by_node(facts: ClusterFacts) -> dict[str, list[tuple[int, _Disks | None]]]:
     """Return each node's guests, sorted, with their disks; None if a guest's configuration was not read."""
-    view = cached_replication_view(facts)
+    view = replication_view(facts)
     found: dict[str, list[tuple[int, _Disks | None]]] = {}
     for vmid, (owner, _) in sorted((view.guests or {}).items()):
         conf = view.configs.get(vmid)

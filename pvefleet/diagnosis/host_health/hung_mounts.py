@@ -24,7 +24,7 @@ from pvefleet.facts.host.usage import STATISTICS
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.storage.mounts import MOUNTS, Mount
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 
 _MISSED_UPDATES_SECONDS = 30
 """pvestatd queries all storages every 10 s, and publishes nothing while one of them blocks."""
@@ -146,7 +146,7 @@ def _storage_finding(facts: ClusterFacts, name: str, mounts: Mapping[str, Mount]
     for node_name, mount in mounts.items():
         nodes_by_state.setdefault(_describe(mount), []).append(node_name)
     evidence = [*(f"{listed(nodes)}: {state}" for state, nodes in nodes_by_state.items()), at_risk.evidence]
-    storage = (cached_replication_view(facts).storages or {}).get(name)
+    storage = (replication_view(facts).storages or {}).get(name)
     fix = GUESTS_ON_HUNG_STORAGE.fix if storage is None or storage.type in MOUNTED_TYPES else _REPAIR_SERVER
     kind = GUESTS_ON_HUNG_STORAGE if is_in_use else STORAGE_NOT_ONLINE
     message = f"storage {name} does not respond on {listed(list(mounts))}"
@@ -160,7 +160,7 @@ def _hung_mounts(node: NodeFacts) -> list[Mount]:
 
 def _storages_on(facts: ClusterFacts, node: NodeFacts, mount: Mount) -> tuple[str, ...]:
     """Return the storages on a mount. Without storage.cfg, Proxmox VE's default mount point gives the name."""
-    if cached_replication_view(facts).storages is None and mount.directory.startswith(_MOUNT_ROOT):
+    if replication_view(facts).storages is None and mount.directory.startswith(_MOUNT_ROOT):
         return (mount.directory.removeprefix(_MOUNT_ROOT).partition("/")[0],)
     return on_mount(facts, node, mount.directory).storages
 

@@ -19,7 +19,7 @@ from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.storage.block_devices import BLOCK_DEVICES
 from pvefleet.findings import kernel
 from pvefleet.findings.kind import Kind, PlaceholderValue
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 
 Events = Sequence[KernelEvent]
 """Newest first."""
@@ -269,7 +269,7 @@ def _guests_behind(facts: ClusterFacts, node: NodeFacts, nics: Sequence[str]) ->
         size = len(connected)
         connected |= {link.master for link in interfaces if link.name in connected and link.master}
         connected |= {link.name for link in interfaces if link.kind == "vlan" and link.parent in connected}
-    bridges, configs = {f"bridge={name}" for name in connected}, cached_replication_view(facts).configs
+    bridges, configs = {f"bridge={name}" for name in connected}, replication_view(facts).configs
     vmids = [
         vmid
         for vmid in running.vmids

@@ -14,7 +14,6 @@ from functools import partial
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Step
@@ -92,7 +91,7 @@ def _holds_only(guest: HeldGuest, keep: Sequence[str]) -> bool:
 
 def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
     """Check that the CRM has dropped these guests. Until then, an LRM may still start them."""
-    ha = build_ha_model(facts, membership(facts))
+    ha = build_ha_model(facts)
     if ha.resources is None or ha.files is None or ha.files.manager.problem:
         return unmet("the HA configuration (/etc/pve/ha) could not be read")
     managed = {*ha.services, *(sid for sid, resource in ha.resources.items() if resource.state != "ignored")}

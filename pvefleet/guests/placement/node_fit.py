@@ -28,7 +28,7 @@ from pvefleet.guests.placement.migration_volumes import MigratingGuest, cloned_f
 from pvefleet.guests.placement.target_node import TargetNode, target_node
 from pvefleet.guests.replicas.coverage import split_properties
 from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.state import replica_of
 
 _Reasons = Iterator[Obstacle | Doubt]
@@ -64,7 +64,7 @@ def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = 
         return Fit(doubts=(wanted,))
     reasons: list[Obstacle | Doubt] = [Obstacle(why) for why in wanted.node_bound]
     job, target = _index(facts).jobs.get((guest.vmid, node)), target_node(facts, node)
-    replication = cached_replication_view(facts)
+    replication = replication_view(facts)
     if wanted.disks and replication.file is None:
         reasons.append(Doubt(node, "replication.cfg", essential=True))
     elif wanted.disks and (job is None or job.remove_job):
@@ -84,7 +84,7 @@ def can_migrate(
         by_ha: HA migrates the guest, which it does with ``--force``.
         runs: treat the guest as running even if it is stopped now, because HA is about to start it.
     """
-    wanted, replication = needs_of(facts, guest), cached_replication_view(facts)
+    wanted, replication = needs_of(facts, guest), replication_view(facts)
     if isinstance(wanted, Doubt):
         return Fit(doubts=(wanted,))
     if (wanted.disks or wanted.node_bound) and replication.file is None:
@@ -118,7 +118,7 @@ def migrating_guest(facts: ClusterFacts, guest: Guest, node: str, *, live: bool)
 
 def needs_of(facts: ClusterFacts, guest: Guest) -> Needs | Doubt:
     """Return what the guest needs, or the source without which that is unknown."""
-    storages = cached_replication_view(facts).storages
+    storages = replication_view(facts).storages
     if guest.conf is None:
         problem = f" ({guest.problem})" if guest.problem else ""
         return Doubt(guest.node, f"the configuration of guest {guest.vmid}{problem}", essential=True)
@@ -147,7 +147,7 @@ class _Index:
 
 @cached_per_facts
 def _index(facts: ClusterFacts) -> _Index:
-    replication = cached_replication_view(facts)
+    replication = replication_view(facts)
     clones: dict[tuple[int, str], list[int]] = defaultdict(list)
     guests = guest_inventory(facts).guests
     template_nodes = {guest.node for guest in guests if guest.is_template}

@@ -32,8 +32,8 @@ from pvefleet.guests.placement.replica_space import capacity_findings
 from pvefleet.guests.replicas import last_copy
 from pvefleet.guests.replicas.coverage import config_command, replicated_volumes, volume_findings
 from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import JobPlace
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node
+from pvefleet.guests.replicas.model import JobPlace, replication_view
+from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.guests.replicas.unreplicated import (
     Pool,
@@ -124,7 +124,7 @@ def deletion_notes(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
 
 
 def _datasets(facts: ClusterFacts, copy: JobPlace) -> Collection[str]:
-    view = cached_replication_view(facts)
+    view = replication_view(facts)
     conf = view.configs.get(copy.guest)
     return replicated_datasets(copy.guest, conf, view.storages).values() if conf and view.storages else ()
 
@@ -144,7 +144,7 @@ def run_loses_no_data(facts: ClusterFacts, *, copy: JobPlace, accepted: Collecti
 
 def enabling_loses_no_data(facts: ClusterFacts, *, job: str) -> Verdict:
     """Check that the next run of *job* destroys no data. A failover may have reversed the job since the plan."""
-    view = cached_replication_view(facts)
+    view = replication_view(facts)
     entry = next((entry for entry in view.jobs if entry.id == job), None)
     if entry is None:
         return unmet(f"replication job {job} was not found")
@@ -157,7 +157,7 @@ def reenabling_loses_no_data(facts: ClusterFacts, *, jobs: Iterable[str]) -> Ver
     The job of a guest on an unresponsive node cannot be compared, and runs when that node returns. It passes if the
     replica is known to be unchanged since its last snapshot.
     """
-    view, wanted = cached_replication_view(facts), set(jobs)
+    view, wanted = replication_view(facts), set(jobs)
     if wanted and view.file is None:
         return unmet("replication.cfg could not be read")
     for job in (job for job in view.jobs if job.id in wanted and job.disabled):
@@ -180,7 +180,7 @@ def _replica_is_unchanged(facts: ClusterFacts, *, copy: JobPlace) -> Verdict:
 
 def jobs_with_existing_replica(facts: ClusterFacts, wanted: Iterable[JobPlace]) -> frozenset[str]:
     """Return the jobs whose target already has at least one of the guest's volumes."""
-    seen = cached_replication_view(facts)
+    seen = replication_view(facts)
     found = set()
     for copy in wanted:
         conf, target_pool = seen.configs.get(copy.guest), pools_by_node(facts).get(copy.target)
@@ -196,7 +196,7 @@ class _ReplicaChecker:
 
     def __init__(self, facts: ClusterFacts) -> None:
         self._facts = facts
-        self._view = cached_replication_view(facts)
+        self._view = replication_view(facts)
         self._pools = pools_by_node(facts)
         self._pve_names = {node.name: node.pve_name for node in facts.nodes}
         self._without_zfs = {

@@ -12,8 +12,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.findings.jobs import NO_SPACE_FOR_REPLICAS
 from pvefleet.guests.placement.target_node import space_needed, usable_space
-from pvefleet.guests.replicas.model import JobPlace
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view, pools_by_node
+from pvefleet.guests.replicas.model import JobPlace, replication_view
+from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.replicas.unreplicated import replicated_datasets
 
 
@@ -86,7 +86,7 @@ def _reserve_shortfall(pool: _TargetPool) -> str:
 
 def _target_pools(facts: ClusterFacts, places: Iterable[JobPlace]) -> list[_TargetPool]:
     """Return the pools that receive volumes which they do not have yet. Nodes that were not read are omitted."""
-    view, pools = cached_replication_view(facts), pools_by_node(facts)
+    view, pools = replication_view(facts), pools_by_node(facts)
     volumes: dict[tuple[str, Dataset], list[_NewVolume]] = defaultdict(list)
     for place in places:
         conf, source, target = view.configs.get(place.guest), pools.get(place.owner), pools.get(place.target)

@@ -15,8 +15,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.replicas.model import ReplicationView, schedule_of
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import ReplicationView, replication_view, schedule_of
 
 _NOT_READ = "replication.cfg could not be read on any quorate node"
 
@@ -39,7 +38,7 @@ def settings_of(job: ReplicationJob) -> JobSettings:
 @cached_per_facts
 def quorate_view(facts: ClusterFacts) -> ReplicationView | None:
     """Return a quorate node's view of replication, with hosts.toml node names; None if no such node was read."""
-    seen = cached_replication_view(facts)
+    seen = replication_view(facts)
     speaker = seen.owners.get(seen.read_from)
     return seen if seen.file is not None and speaker is not None and speaker.quorate else None
 

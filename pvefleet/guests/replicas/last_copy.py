@@ -19,8 +19,8 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.jobs import LAST_COPY_WOULD_BE_DELETED
 from pvefleet.guests.replicas.jobs import effective_target
 from pvefleet.guests.replicas.lost_disks import datasets_of_guest, disks_of
-from pvefleet.guests.replicas.model import ReplicationView, has_no_zfs
-from pvefleet.guests.replicas.snapshot_disks import REPLICATION_PREFIX, cached_replication_view, pools_by_node
+from pvefleet.guests.replicas.model import ReplicationView, has_no_zfs, replication_view
+from pvefleet.guests.replicas.snapshot_disks import REPLICATION_PREFIX, pools_by_node
 from pvefleet.guests.replicas.state import latest_common_snapshot
 from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.guests.replicas.unreplicated import Pool, unavailable_for_guest
@@ -98,7 +98,7 @@ def data_survives_node_removal(facts: ClusterFacts, *, nodes: Collection[str]) -
 
 def data_survives_job_removal(facts: ClusterFacts, *, jobs: Collection[str]) -> Verdict:
     """Check that every guest keeps its data if *jobs* are removed with their replicas."""
-    seen = cached_replication_view(facts)
+    seen = replication_view(facts)
     if seen.file is None:
         return unmet("replication.cfg could not be read")
     return no_last_copy_lost(facts, removed=replicas_of_jobs(seen, jobs))
@@ -246,7 +246,7 @@ def _replica_state(facts: ClusterFacts) -> _ReplicaState:
         for node in facts.responding_nodes
         if (zfs := node.get(ZFS)) and has_no_zfs(zfs.datasets)
     }
-    view = cached_replication_view(facts)
+    view = replication_view(facts)
     targets = frozenset((job.guest, effective_target(view, job)) for job in view.jobs)
     return _ReplicaState(view, {**without, **pools_by_node(facts)}, targets)
 

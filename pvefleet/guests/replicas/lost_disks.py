@@ -19,8 +19,7 @@ from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.replication import ONLY_REPLICAS_REMAIN
 from pvefleet.guests.replicas.coverage import local_disks
-from pvefleet.guests.replicas.model import ReplicationView
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import ReplicationView, replication_view
 from pvefleet.guests.replicas.state import latest_common_snapshot
 from pvefleet.guests.replicas.unavailable_pools import UnavailablePool, unavailable_pool
 from pvefleet.guests.replicas.unreplicated import replicated_datasets
@@ -92,7 +91,7 @@ def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
 @cached_per_facts
 def guests_without_disks(facts: ClusterFacts) -> Mapping[int, WithoutDisks]:
     """Return the cached result of :func:`without_disks` for *facts*."""
-    return without_disks(cached_replication_view(facts))
+    return without_disks(replication_view(facts))
 
 
 def _remaining_replicas(

@@ -11,7 +11,8 @@ from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.membership import Membership
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.membership import Membership, membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replication import HeldSnapshot, JobsFile, NodeZone
 from pvefleet.facts.observation import ProblemKind, Seen
@@ -105,9 +106,11 @@ class ReplicationView:
         return (self.guests or {}).get(guest, ("", ""))[0]
 
 
-def replication_view(facts: ClusterFacts, members: Membership) -> ReplicationView:
+@cached_per_facts
+def replication_view(facts: ClusterFacts) -> ReplicationView:
     """Return the view of replication. It has no jobs if no copy of replication.cfg was read."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
+    members = membership(facts)
     ordered = _nodes_by_authority(facts, members)
     authority = next((node for node in ordered if node.replication and node.replication.jobs.value), None)
     file = authority.replication.jobs.value if authority and authority.replication else None

@@ -7,13 +7,12 @@ from collections.abc import Iterable, Mapping
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.coverage import dataset_of, local_disks
-from pvefleet.guests.replicas.model import JobPlace, ReplicationView, replication_view
+from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.replicas.unreplicated import Pool, pool_of, replicated_datasets
 
 REPLICATION_PREFIX = "__replicate_"
@@ -37,12 +36,6 @@ def _names(facts: ClusterFacts) -> Mapping[str, Mapping[str, frozenset[str]]]:
     }
 
 
-@cached_per_facts
-def cached_replication_view(facts: ClusterFacts) -> ReplicationView:
-    """Return the cached view of replication."""
-    return replication_view(facts, membership(facts))
-
-
 def zfs_datasets(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage]) -> tuple[str, ...]:
     """Return the ZFS datasets of the disks in a configuration or snapshot."""
     return tuple(dataset_of(volume.name, storages) for volume in local_disks(conf, storages) if volume.replicable)
@@ -50,7 +43,7 @@ def zfs_datasets(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage
 
 def datasets_without_snapshot(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
     """Return the guest's existing datasets that lack *snapshot*. *facts* must hold ZFS and REPLICATION."""
-    pool, storages = pools_by_node(facts).get(guest.node), cached_replication_view(facts).storages
+    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages
     if pool is None or storages is None:
         return ()
     names = _names(facts)[guest.node]
@@ -67,7 +60,7 @@ def snapshots_on_all_disks(facts: ClusterFacts, guest: Guest, snapshots: Iterabl
     These snapshots are complete. A guest's snapshots mostly refer to the same few disks, so this costs little more than
     checking one snapshot.
     """
-    pool, storages = pools_by_node(facts).get(guest.node), cached_replication_view(facts).storages
+    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages
     if pool is None or storages is None:
         return frozenset()
     options = frozenset[tuple[str, str]]().union(*(snapshot.options for snapshot in snapshots))
@@ -78,7 +71,7 @@ def snapshots_on_all_disks(facts: ClusterFacts, guest: Guest, snapshots: Iterabl
 
 def jobs_of(facts: ClusterFacts, guest: Guest) -> tuple[JobPlace, ...]:
     """Return a guest's replication jobs, except for jobs that are being removed."""
-    jobs = (job for job in cached_replication_view(facts).jobs if job.guest == guest.vmid and not job.remove_job)
+    jobs = (job for job in replication_view(facts).jobs if job.guest == guest.vmid and not job.remove_job)
     return tuple(JobPlace(job.id, guest.node, job.target) for job in jobs)
 
 
@@ -103,7 +96,7 @@ def job_has_replicated(facts: ClusterFacts, *, place: JobPlace) -> Verdict:
 
     Any snapshot of the job would not prove this, because a run creates its snapshot before it copies the data.
     """
-    owner = cached_replication_view(facts).owners.get(place.owner)
+    owner = replication_view(facts).owners.get(place.owner)
     state = owner.states.get(place.key) if owner and owner.states else None
     if state is None or not state.last_sync:
         return unmet(f"job {place.job} has not replicated guest {place.guest} yet")
@@ -112,7 +105,7 @@ def job_has_replicated(facts: ClusterFacts, *, place: JobPlace) -> Verdict:
 
 def _on_every_disk(facts: ClusterFacts, place: JobPlace, prefix: str) -> Verdict:
     """Check that every disk that the job replicates has a snapshot whose name starts with *prefix*."""
-    pool, seen = pools_by_node(facts).get(place.owner), cached_replication_view(facts)
+    pool, seen = pools_by_node(facts).get(place.owner), replication_view(facts)
     conf = seen.configs.get(place.guest)
     if pool is None or seen.storages is None or conf is None:
         return unmet(f"the disks of guest {place.guest} on {place.owner} could not be read")

@@ -16,7 +16,6 @@ from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import membership
 from pvefleet.core.formatting import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replica_files import REPLICA_FILES, FileScan
@@ -133,11 +132,6 @@ def pool_of(facts: ClusterFacts, node: str) -> Pool | None:
     )
 
 
-@cached_per_facts
-def _view(facts: ClusterFacts) -> ReplicationView:
-    return replication_view(facts, membership(facts))
-
-
 def unavailable_for_guest(
     facts: ClusterFacts, node: str, vmid: int, conf: GuestConf | None = None
 ) -> UnavailablePool | None:
@@ -145,7 +139,7 @@ def unavailable_for_guest(
 
     A storage that is restricted to other nodes is ignored. *conf* replaces the guest's current configuration.
     """
-    view, pool = _view(facts), pool_of(facts, node)
+    view, pool = replication_view(facts), pool_of(facts, node)
     if pool is None or view.storages is None:
         return None
     conf = conf or view.configs.get(vmid)
@@ -179,7 +173,7 @@ def target_only_data(facts: ClusterFacts, job: str, *, source: str, target: str)
     source_pool, target_pool = pool_of(facts, source), pool_of(facts, target)
     if source_pool is None or target_pool is None:
         return None
-    return target_only_data_in_pools(_view(facts), job, (source, source_pool), (target, target_pool))
+    return target_only_data_in_pools(replication_view(facts), job, (source, source_pool), (target, target_pool))
 
 
 def target_only_data_in_pools(

@@ -21,7 +21,7 @@ from pvefleet.facts.guests.pending_imports import PendingImport, Role
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.guests import END_IMPORT_ORDER, IMPORT_PENDING
 from pvefleet.findings.output import SAFETY_SOURCE_UNREAD
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.state import replication_time_of
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.import_commands import end_imports_lines
@@ -118,7 +118,7 @@ def _has_live_sender(facts: ClusterFacts, node: str, vmid: int) -> bool:
     imports = [process for process in imports_into(facts, node, (vmid,)) or () if process.role is Role.IMPORT]
     if not imports:
         return False
-    view = cached_replication_view(facts)
+    view = replication_view(facts)
     owner = view.owners.get(view.node_of(vmid))
     if owner is None or owner.name == node:
         return False

@@ -8,7 +8,6 @@ from datetime import UTC, datetime
 from enum import IntEnum
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -110,7 +109,7 @@ class _Observer:
         self._guest_list_read = inventory.known
         self._guests = {guest.vmid: guest for guest in inventory.guests}
         self._running_on = {vmid: (node,) for vmid, node in inventory.running_unowned} | dict(inventory.running_twice)
-        self._ha = build_ha_model(facts, membership(facts))
+        self._ha = build_ha_model(facts)
         self._nodes = {node.name: node for node in facts.nodes}
         self._tasks_read: set[str] = set()
         self._active_tasks: dict[int | str, str] = {}

@@ -19,7 +19,7 @@ from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power.checks import can_start_guests
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.unreplicated import pool_of
 from pvefleet.guests.steps import gates
 from pvefleet.recovery.guest_restore.archive_check import DAMAGED
@@ -101,7 +101,7 @@ def runs_nowhere(facts: ClusterFacts, *, vmid: int) -> Verdict:
 
 def is_not_replicating(facts: ClusterFacts, *, vmid: int, node: str) -> Verdict:
     """Check that no replication run of the guest is in progress on its *node*. Disabling a job does not stop one."""
-    owner = cached_replication_view(facts).owners.get(node)
+    owner = replication_view(facts).owners.get(node)
     if owner is None or owner.running is None:
         return unmet(f"the replication state on {node} could not be read")
     busy = any(guest == vmid for guest, _ in owner.running)

@@ -20,7 +20,7 @@ from pvefleet.guests.backup import hold, other_site
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.replicas.coverage import REPLICABLE, is_shared
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.guests.startup import start_rank
 from pvefleet.guests.storages import storages_of
@@ -105,7 +105,7 @@ class _Planner:
     def __init__(
         self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
     ) -> None:
-        view, held, nodes = cached_replication_view(facts), hold.held_guests(facts), checks.cluster_nodes(facts)
+        view, held, nodes = replication_view(facts), hold.held_guests(facts), checks.cluster_nodes(facts)
         hint = suggest(f"{PROGRAM} cluster.status")
         if why := checks.why_cluster_is_not_ready(facts):
             raise Refused(f"cannot restore guests: {why}", hint=hint)

@@ -38,7 +38,7 @@ from pvefleet.guests.replicas.coverage import (
     is_volume,
     split_properties,
 )
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.state import latest_common_snapshot
 from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.guests.replicas.unreplicated import pool_of, unavailable_for_guest
@@ -83,7 +83,7 @@ _FAILOVER_FIX = (
 @cached_per_facts
 def zfs_volumes(facts: ClusterFacts) -> Mapping[int, list[tuple[str, str]]]:
     """Return the node and dataset of each guest volume on the cluster's ZFS storages, by the VMID in its name."""
-    storages = cached_replication_view(facts).storages or {}
+    storages = replication_view(facts).storages or {}
     parents = {storage.get("pool") for storage in storages.values() if storage.type == REPLICABLE}
     found: dict[int, list[tuple[str, str]]] = defaultdict(list)
     for node in checks.cluster_nodes(facts):
@@ -143,7 +143,7 @@ def may_keep_old_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -
 
 def pool_hiding_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> UnavailablePool | None:
     """Return the unavailable pool in which *node* may have old volumes of the guest, which cannot be renamed."""
-    configs = (cached_replication_view(facts).configs.get(backup.vmid), backup.config.conf)
+    configs = (replication_view(facts).configs.get(backup.vmid), backup.config.conf)
     return next(filter(None, (unavailable_for_guest(facts, node, backup.vmid, conf) for conf in configs if conf)), None)
 
 
@@ -213,7 +213,7 @@ def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
         return f"the volume {dataset} exists on {node}"
     if vmid in ha_states(facts):
         return f"an HA resource with the VMID {vmid} exists"
-    if jobs := [job.id for job in cached_replication_view(facts).jobs if job.guest == vmid]:
+    if jobs := [job.id for job in replication_view(facts).jobs if job.guest == vmid]:
         return f"replication job {jobs[0]} exists"
     return f"guest {vmid} is held after an unfinished restore" if vmid in (hold.held_guests(facts) or ()) else ""
 

@@ -36,7 +36,7 @@ from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_
 from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
 from pvefleet.guests.backup import hold
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.pending_imports import stale_import_findings
 from pvefleet.recovery.guest_restore import notes, steps
@@ -209,7 +209,7 @@ def timeout_findings(facts: ClusterFacts, vmids: Sequence[int], planned: Sequenc
     """
     owners = {guest.vmid: guest.node for guest in guest_inventory(facts).guests}
     if owners.keys() >= (selected := set(vmids)):
-        jobs = (job for job in cached_replication_view(facts).jobs if job.guest in selected)
+        jobs = (job for job in replication_view(facts).jobs if job.guest in selected)
         involved = {owners[vmid] for vmid in selected} | {guest.node for guest in planned}
         involved |= {node for job in jobs for node in (job.source, job.target) if node}
         facts = replace(facts, nodes=tuple(node for node in facts.nodes if node.name in involved))

@@ -29,7 +29,7 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings import guest_restore, restore_tests
 from pvefleet.findings.catalogue import kind_by_code, kinds_in
 from pvefleet.guests.backup import hold
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.recovery.guest_restore import trial_steps
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.recovery.guest_restore.trial_decide import TrialDecision, TrialRequest, decide_tests
@@ -103,7 +103,7 @@ class RunRestoreTests(Procedure[Premise]):
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         tested = {test.vmid for test in premise.tests}
         backups = [backup for backup in self.request.choice.backups if backup.vmid in tested]
-        age = span(max(0, cached_replication_view(facts).clock - min(backup.taken for backup in backups)))
+        age = span(max(0, replication_view(facts).clock - min(backup.taken for backup in backups)))
         places = list(dict.fromkeys(f"{test.storage} on {test.node}" for test in premise.tests))
         lacking = [f"{disk.key} of guest {backup.vmid}" for backup in backups for disk in backup.config.lacking]
         lines = [

@@ -21,7 +21,7 @@ from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import MIB, Needs
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.options import RestoreOptions
@@ -110,7 +110,7 @@ def decide_tests(facts: ClusterFacts, request: TrialRequest, accepted: Collectio
 
 def _required_storages(facts: ClusterFacts, request: TrialRequest) -> Mapping[str, Storage]:
     """Return the cluster's storages. Raise Refused if no test is possible, or the facts cannot tell."""
-    view, records, hint = cached_replication_view(facts), recorded_tests(facts), f"{PROGRAM} cluster.status"
+    view, records, hint = replication_view(facts), recorded_tests(facts), f"{PROGRAM} cluster.status"
     if why := checks.why_cluster_is_not_ready(facts):
         raise Refused(f"cannot test a restore: {why}", hint=hint)
     has_ha = any(node.guests and node.guests.ha.value is not None for node in checks.cluster_nodes(facts))

@@ -15,7 +15,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.backup import hold
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.unreplicated import pool_of, replicated_datasets, target_only_data, unavailable_for_guest
 
 COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS, ZFS}
@@ -34,7 +34,7 @@ def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled:
 
 def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
     """Check that a run of *job* would destroy nothing on its target. *facts* must hold COMPARISON_READS."""
-    view, held = cached_replication_view(facts), hold.held_guests(facts)
+    view, held = replication_view(facts), hold.held_guests(facts)
     entry = next((candidate for candidate in view.jobs if candidate.id == job), None)
     if entry is None or held is None:
         return unmet("the job or the held guests could not be read")

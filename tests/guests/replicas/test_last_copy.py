@@ -10,7 +10,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.replicas import last_copy, lost_disks
-from pvefleet.guests.replicas.snapshot_disks import cached_replication_view
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.replication.status import replication_report
 from pvefleet.status.reports import status_report
 from tests.support.in_memory.state.pools import DATA
@@ -165,9 +165,9 @@ def test_the_missing_disks_finding_advises_zpool_import_when_the_pool_is_not_imp
 
 
 def test_status_needs_guest_configurations_only_when_a_disk_may_be_missing(world: World) -> None:
-    assert not lost_disks.may_have_lost_disks(cached_replication_view(world.facts(REPLICATION)))
+    assert not lost_disks.may_have_lost_disks(replication_view(world.facts(REPLICATION)))
     remove_disk_from("pve01")(world)
-    assert lost_disks.may_have_lost_disks(cached_replication_view(world.facts(REPLICATION)))
+    assert lost_disks.may_have_lost_disks(replication_view(world.facts(REPLICATION)))
     findings = status_report(world.facts(REPLICATION, GUEST_CONFIGS)).findings
     assert "REP-E-0026" in {finding.code for finding in findings}
 
