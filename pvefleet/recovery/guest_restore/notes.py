@@ -75,6 +75,7 @@ def restore_advice(
     elif outcome.incomplete:
         yield from kept_notes([lane.guest for lane in lanes if lane.acted("aside", "restore")], key)
         yield from next_steps([lane.guest for lane in lanes if lane.is_restored], backups)
+    if outcome.incomplete:
         yield from held_notes([lane.guest.vmid for lane in lanes if lane.awaits_release])
     if not (facts and outcome.failed):
         return
