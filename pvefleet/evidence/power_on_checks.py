@@ -72,7 +72,7 @@ def _unknown_run_findings(entry: NodeEntry, known: KnownRuns) -> Iterator[Findin
     unknown = {run for run, effect in effects.items() if effect.is_unknown}
     unknown |= {run for run in known.unparsable if effects.get(run) != RunEffect()}
     if unknown:
-        accept = "pvefleet node.power {subject} on --accept OUT-W-0002:{subject}='why'"
+        accept = f"{PROGRAM} node.power {{subject}} on --accept OUT-W-0002:{{subject}}='why'"
         yield SOURCE_UNREAD.finding(
             entry.name,
             f"a run journal could not be read: the run may have removed {entry.name} or forced quorum without it",

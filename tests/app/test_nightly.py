@@ -77,7 +77,7 @@ def test_node_that_failed_during_an_unattended_run_does_not_block_the_next_run(t
     )
     first = change_unattended(fleet_for_stage(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
     assert isinstance(first, RunReport)
-    assert any("is still held on pve02" in note for note in first.notes), first
+    assert any("is still held on pve02" in line for line in first.next), first
 
     stage.world["pve02"].unreachable, stage.world["pve02"].corosync = None, "running"
     second = change_unattended(fleet_for_stage(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))

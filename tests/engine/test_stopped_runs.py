@@ -65,7 +65,7 @@ def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resume
     reports = [change(stage, RemoveLock(str(vmid)), number=vmid - 199) for vmid in (201, 202)]
 
     assert [report.state for report in reports] == [RunState.DONE] * 2
-    assert reports[0].notes[-1].startswith(f"run {RUN} concerns other guests and is still open;")
+    assert reports[0].next[0].startswith(f"run {RUN} concerns other guests and is still open;")
     assert lease_holders(stage) == NODES
     assert (stage.root / "locks/pvefleet/owner").read_text() == f"{RUN}\n"
     resumed = resume_open_run(stage.process("resume"), RollbackGuest)

@@ -12,6 +12,7 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import first_unmet
+from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
@@ -236,7 +237,7 @@ def test_noout_left_by_a_node_shutdown_is_reported_by_the_run_and_the_next_plan(
     report = run(stage, Shutdown("pve02"))
 
     assert report.state is RunState.DONE, report.steps
-    (note,) = report.notes
+    note = fix_text(report.advice[:-1])
     assert "noout flag is still set (set by node.shutdown pve02)" in note
     assert "ceph osd unset noout" in note
 

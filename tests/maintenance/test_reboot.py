@@ -195,6 +195,7 @@ def test_node_shutdown_drains_the_node_and_leaves_no_lease_that_blocks_the_undra
     assert stage.running_at_shutdown == []
     assert running_guests(stage).keys() == ORIGINAL_PLACEMENT.keys()
     assert report.notes == ()
+    assert "run.clean" not in [step.task for step in report.advice]
 
     stage.power_on("pve02")
     assert not journal_copies.read_runs(stage.process("later").run_context()).leases

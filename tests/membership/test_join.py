@@ -199,7 +199,7 @@ def test_interrupted_pvecm_add_is_repeated_or_completed_depending_on_its_progres
     assert step_phases(report)[f"join/{node}"] == first_phase
     if first_phase == "stuck":
         assert report is not None
-        assert report.next[0].endswith(f"fab run.clean; fab -H {node} cluster.reset")
+        assert report.next[0].endswith(f"abort the run, reset the node and start over: fab -H {node} cluster.reset")
         report = resume_open_run(stage.process("two"), JoinCluster)
 
     assert report is not None

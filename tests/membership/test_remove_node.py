@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.runs.report import RunState
+from pvefleet.core.advice import fix_text
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.remove import RemoveNode
@@ -158,7 +159,7 @@ def test_remove_postpones_the_qdevice_removal_while_another_node_is_offline(tmp_
     ]
     assert report.state is RunState.DONE, report.steps
     assert [step.id for step in report.steps] == ["delnode/pve06", "tidy"]
-    assert "Bring pve05 back online. Then remove the QDevice: fab cluster.qdevice-remove" in report.next[-2]
+    assert "Bring pve05 back online. Then remove the QDevice: fab cluster.qdevice-remove" in fix_text(report.advice)
 
 
 @pytest.mark.parametrize(("count", "last_step"), [(4, "tidy"), (3, "qdevice/setup")])
@@ -233,7 +234,7 @@ def test_undo_after_delnode_reports_that_the_node_stays_removed_and_suggests_a_j
         "these steps cannot be undone: shut down pve04 and verify that it is powered off; remove pve04 from"
         in report.notes[-1]
     )
-    assert ["cluster.join" in line for line in report.next] == [True]
+    assert [step.task for step in report.advice] == ["", "cluster.reset", "cluster.join"]
 
 
 @pytest.mark.sweep

@@ -77,7 +77,7 @@ def interrupt_next_restore(stage: Stage, failure: Exception | None = None) -> No
 
 def leftovers(report: RunReport) -> list[str]:
     """Return the command in each note on a failed restore."""
-    return [note.rpartition(": ")[2] for note in report.notes if note.startswith("a failed restore")]
+    return [step.command for step in report.advice if step.text.startswith("a failed restore")]
 
 
 def assert_vm_100_is_restored(stage: Stage) -> None:
@@ -103,7 +103,7 @@ def test_guest_restore_keeps_the_old_volumes_and_starts_the_restored_guests_in_s
     assert_vm_100_is_restored(stage)
     assert asked(stage, "qm start") == [102, 100, 101]
     assert "onboot: 1" in stage.world.shared.confs["pve02", "qemu", 101]
-    assert report.notes == ()
+    assert (report.notes, leftovers(report)) == ((), [])
     assert f"pvefleet-replaced/{KEY}" in report.next[0]
     assert f"/old-{KEY}" in report.next[1]
 
