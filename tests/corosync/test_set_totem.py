@@ -83,7 +83,7 @@ def test_set_totem_suggests_restart_corosync_for_a_setting_that_needs_a_restart(
 
     report = runs.start(plan_set_totem(process, SetTotem(("netmtu=1400",))), process.run_context(), RUN)
 
-    advice = "Restart corosync on one node at a time to apply netmtu=1400."
+    advice = "Restart corosync on one node at a time to apply netmtu=1400"
     assert report.next == (advice, "fab cluster.restart-corosync")
     assert report.next_command == "fab cluster.restart-corosync"
 
