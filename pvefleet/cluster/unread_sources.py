@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.overload import FROM_COROSYNC
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.errors import SourceUnread
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import PROGRAM
@@ -74,6 +74,12 @@ def _unanswered_ceph_queries(facts: ClusterFacts) -> tuple[str, ...]:
     from pvefleet.cluster import ceph_faults
 
     return ceph_faults.QUERIES if ceph_faults.describe_silence(facts) else ()
+
+
+def fix_for_timeout(nodes: Iterable[NodeFacts], *paths: str) -> Fix:
+    """Return the fix that replaces a repair if a source at one of these attribute paths timed out, or else none."""
+    timed_out = any(_timed_out(node, seen) for node in nodes for seen in observations_at(node, paths))
+    return SAFETY_SOURCE_UNREAD.fix if timed_out else ()
 
 
 def require_read(facts: ClusterFacts, *paths: str) -> None:

@@ -15,6 +15,7 @@ from parsers.corosync_conf import serialise
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.quorum.timers import cluster_timers
 from pvefleet.cluster.quorum.totem import Timers
+from pvefleet.cluster.unread_sources import fix_for_timeout
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix
 from pvefleet.core.errors import Refused
@@ -177,7 +178,9 @@ class RefreshNode(Procedure[RefreshPremise]):
             evidence = [f"{name} {key[:12]}…" for name, key in keys.items()]
             problem = "differs from the other nodes" if node in keys else "could not be read"
             message = f"the corosync authkey of {node} {problem}"
-            yield NODE_WITHOUT_AUTHKEY.finding(node, message, evidence, member=next(iter(peer_keys), "MEMBER"))
+            fix = fix_for_timeout([node_facts] if peer_keys else facts.nodes, "health.authkey")
+            member = next(iter(peer_keys), "MEMBER")
+            yield NODE_WITHOUT_AUTHKEY.finding(node, message, evidence, fix=fix, member=member)
         if has_rejoined(facts, node=node, digest=reference.digest).met:
             message = (
                 f"{node} is already a member with the current corosync.conf (version {reference.conf.config_version})"

@@ -74,7 +74,7 @@ class JoinCluster(Procedure[JoinPremise]):
 
     name: ClassVar[str] = "cluster.join"
     reads: ClassVar[frozenset[Section]] = _READS | {HA, *DISK_SECTIONS}
-    traits = Traits(keeps_backup=True, next_task="cluster.status")
+    traits = Traits(depends_on=("preflight.authkey",), keeps_backup=True, next_task="cluster.status")
 
     joiners: tuple[Candidate, ...]
     through: str = ""

@@ -20,7 +20,7 @@ from pvefleet.cluster.quorum.qdevice import configured_qdevice_votes
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.observation import Seen
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.findings.preflight import (
     ALREADY_A_MEMBER,
@@ -177,9 +177,8 @@ def _quorum_findings(
 
 
 def _authkey_findings(cluster_facts: ClusterFacts) -> Iterator[Finding]:
-    keys = {
-        node.name: node.preflight.authkey.value or "none" for node in cluster_facts.responding_nodes if node.preflight
-    }
+    read = {node.name: node.preflight.authkey for node in cluster_facts.responding_nodes if node.preflight}
+    keys = {name: seen.value or "none" for name, seen in read.items() if seen.kind is not ProblemKind.TIMED_OUT}
     yield from authkey_findings(cluster_facts.cluster, keys)
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.unread_sources import fix_for_timeout
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
@@ -111,9 +112,12 @@ def node_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
         return
     if node.conf_running_file.value is None:
         message = f"{name} is a cluster member, but its /etc/corosync/corosync.conf is missing or unreadable"
-        yield kinds.REPAIR_NEEDS_COROSYNC.finding(name, message, fix=_REFRESH)
+        yield kinds.REPAIR_NEEDS_COROSYNC.finding(
+            name, message, fix=fix_for_timeout([node], "conf_running_file") or _REFRESH
+        )
     elif node.quorum.value is None:
-        yield kinds.REPAIR_NEEDS_COROSYNC.finding(name, f"corosync is not responding on {name}")
+        fix = fix_for_timeout([node], "quorum")
+        yield kinds.REPAIR_NEEDS_COROSYNC.finding(name, f"corosync is not responding on {name}", fix=fix)
 
 
 def peer_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
@@ -122,16 +126,17 @@ def peer_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
         return
     proofs, damaged = {proof.node: proof for proof in facts.proofs}, _damaged_peers(facts, node)
     responding = {peer.name for peer in facts.responding_nodes}
+    retry = fix_for_timeout(facts.responding_nodes, "quorum", "members", "folders")
     for peer in membership(facts).peers:
         name, proof = peer.name, proofs.get(peer.name)
         if name == node.name or name in damaged:
             continue
         if name in responding:
             message = f"{name} is running and may have an intact database, but its pmxcfs cannot supply {node.name}"
-            yield kinds.PEER_HAS_DATABASE.finding(name, message)
+            yield kinds.PEER_HAS_DATABASE.finding(name, message, fix=retry)
         elif proof is None:
             message = f"{name} could not be read and is not confirmed down"
-            yield kinds.PEER_HAS_DATABASE.finding(name, message, fix=() if peer.listed else _ADD_TO_INVENTORY)
+            yield kinds.PEER_HAS_DATABASE.finding(name, message, fix=retry if peer.listed else _ADD_TO_INVENTORY)
         elif not proof.suffices:
             yield from proof.findings
 
