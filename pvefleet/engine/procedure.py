@@ -31,7 +31,10 @@ REFUSED = 75
 
 
 class NothingToDo(Refused):
-    """Raised by :meth:`Procedure.premise` if the goal already holds. The message describes the current state."""
+    """Raised by :meth:`Procedure.premise` if the goal already holds.
+
+    The message describes the current state. A hint from ``suggest`` becomes the next command.
+    """
 
 
 class SafetyCritical(str):

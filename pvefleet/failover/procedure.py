@@ -124,7 +124,6 @@ class Failover(Procedure[Premise]):
             HELD_GUESTS,
         }
     )
-    """Findings that block only one guest, and never the others."""
 
     wish: FailoverOptions
     off: tuple[tuple[str, str], ...] = ()

@@ -74,7 +74,6 @@ class ApplySnapshots(Procedure[Premise]):
         ),
         next_task="snapshot.list",
     )
-    """Findings that block individual guests, but never the other guests."""
 
     create: CreateSnapshots
     prune: PruneSnapshots

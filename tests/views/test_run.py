@@ -23,7 +23,7 @@ from pvefleet.cluster.runs.report import (
     ShownRun,
     TakenRisk,
 )
-from pvefleet.core.advice import pvefleet_step, suggest
+from pvefleet.core.advice import pvefleet_step, remark, suggest
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.views.console import console
 from pvefleet.views.progress import Bar
@@ -166,6 +166,17 @@ FAILED_RUN = replace(
     next_command="fab cluster.status",
     seconds=42,
 )
+
+
+def test_run_summary_prints_the_sentence_that_introduces_its_next_command() -> None:
+    start = pvefleet_step("power on pve01 first, and run", "fab cluster.start")
+    report = replace(FAILED_RUN, advice=(start, remark("pve03 stays off")), next_command=start.command)
+
+    assert shown(report).splitlines()[-3:] == [
+        "- pve03 stays off",
+        "- power on pve01 first, and run:",
+        "next: fab cluster.start",
+    ]
 
 
 def test_run_summary_shows_the_outcome_and_remaining_work_but_no_step_list() -> None:
