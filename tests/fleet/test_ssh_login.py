@@ -197,7 +197,7 @@ class TestRefusals:
                 1.5,
                 Reason.AUTH_TIMEOUT,
                 "SSH authentication timed out",
-                "pmxcfs (/etc/pve), which holds authorized_keys, probably hangs",
+                "is overloaded, or pmxcfs (/etc/pve), which holds authorized_keys, hangs",
             ),
             ("close", 5.0, Reason.CLOSED, "SSH connection closed during authentication", "console or BMC"),
         ],

@@ -148,7 +148,7 @@ def test_hung_pmxcfs_is_named_in_the_login_error_while_open_connections_keep_wor
     error, elapsed = run_expecting_error(Unreachable, make_node("pve01"))
     assert isinstance(error, Unreachable)
     assert error.reason is Reason.AUTH_TIMEOUT
-    assert "pmxcfs (/etc/pve), which holds authorized_keys, probably hangs" in error.hint
+    assert "is overloaded, or pmxcfs (/etc/pve), which holds authorized_keys, hangs" in error.hint
     assert elapsed < CONNECT_SECONDS + SLACK
     error, elapsed = run_expecting_error(TimedOut, nodes[0], "cat", "/etc/pve/.members", timeout=1)
     assert elapsed < 6
