@@ -10,6 +10,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
+from pvefleet.core.advice import hint_text
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError, Keyring, agent_keys, public_key_of
 
 pytestmark = pytest.mark.clocked
@@ -128,7 +129,7 @@ class TestPassphrases:
             error = keyring.identity(path)
             assert isinstance(error, KeyFileError)
             assert "is encrypted, and no passphrase" in str(error)
-            assert error.hint == f"load the key into ssh-agent: ssh-add {path}"
+            assert hint_text(error.hint) == f"load the key into ssh-agent: ssh-add {path}"
         assert asked == [path]
 
     @pytest.mark.parametrize("kind", KINDS)
@@ -157,11 +158,11 @@ class TestInvalidKeyFiles:
         error = key_error(path)
         assert message in str(error)
         assert str(path) in str(error)
-        assert hint in error.hint
+        assert hint in hint_text(error.hint)
 
     def test_pkcs8_private_key_is_refused_with_a_conversion_hint(self, tmp_path: Path) -> None:
         path = write_key(tmp_path / "id", "ssh-rsa", PKCS8)
-        assert key_error(path).hint == f"if the key has an older format, convert it: ssh-keygen -p -f {path}"
+        assert hint_text(key_error(path).hint) == f"if the key has an older format, convert it: ssh-keygen -p -f {path}"
 
     def test_missing_or_unreadable_private_key_file_is_an_error_that_states_the_cause(self, tmp_path: Path) -> None:
         assert "does not exist" in str(key_error(tmp_path / "id"))
