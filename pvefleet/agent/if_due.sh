@@ -7,7 +7,7 @@
 # ALERT_STATE       the directory in /run with the schedule of the alert checks
 # CHECK_INTERVAL    the default number of seconds between alert checks
 # SHUTDOWN_MARKER   the record of the last cluster shutdown
-# REQUESTED, BEGUN  the states in that record for which the cluster is started
+# REQUESTED, STARTING  the states in that record for which the cluster is started
 # Functions: only_members, retry_is_due
 # shellcheck disable=SC1007 # "name= other=" assigns empty values.
 
@@ -39,7 +39,7 @@ if [ -s "$SHUTDOWN_MARKER" ] && read -r _ state boot _ <"$SHUTDOWN_MARKER" &&
   read -r this_boot </proc/sys/kernel/random/boot_id
 then
   # The start has its own unit, because it outlasts this service. The unit's name prevents a second process.
-  case $state in "$REQUESTED" | "$BEGUN")
+  case $state in "$REQUESTED" | "$STARTING")
     [ "$boot" = "$this_boot" ] ||
       systemd-run --quiet --collect --unit pvefleet-auto-start "$PROGRAM" cluster.start --auto 2>/dev/null
   esac

@@ -51,7 +51,7 @@ def if_due_script(program: str, keys: str) -> str:
         CHECK_INTERVAL=round(CHECK_INTERVAL),
         SHUTDOWN_MARKER=MARKER_FILE,
         REQUESTED=StartState.REQUESTED,
-        BEGUN=StartState.BEGUN,
+        STARTING=StartState.STARTING,
     )
 
 

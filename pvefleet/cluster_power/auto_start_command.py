@@ -76,7 +76,7 @@ def _start(fleet: Fleet) -> PlanReport | RunReport:
 def _require_open_request(fleet: Fleet, known: Sequence[KnownRun], shutdown: MarkedShutdown, *, is_retry: bool) -> None:
     """Raise Refused unless this node may start the cluster. If it never may, update the markers to end its polls."""
     state = shutdown.state
-    if state in (StartState.REQUESTED, StartState.BEGUN):
+    if state in (StartState.REQUESTED, StartState.STARTING):
         if start_readiness.has_operator_acted(known, shutdown.run):
             state = StartState.CANCELLED
         elif shutdown.is_overdue:
@@ -84,13 +84,13 @@ def _require_open_request(fleet: Fleet, known: Sequence[KnownRun], shutdown: Mar
     if state is StartState.REQUESTED:
         if still_up := sorted(shutdown.markers.keys() - shutdown.rebooted):
             raise Refused(f"{still_up[0]} has not been powered off and on since the shutdown")
-    elif state is not StartState.BEGUN:
+    elif state is not StartState.STARTING:
         _set_state(fleet, fleet.nodes, shutdown, state)
         raise Refused("no automatic start is requested", hint=suggest(f"{PROGRAM} cluster.status"))
     elif not is_retry:
         # Another node may still have to retry the start.
         _set_state(fleet, [node for node in fleet.nodes if node.name == fleet.origin_node], shutdown, state)
-        raise Refused("the start has already begun", hint=suggest(f"{PROGRAM} run.show"))
+        raise Refused("cluster.start has already been started", hint=suggest(f"{PROGRAM} run.show"))
 
 
 def _interrupted_start(fleet: Fleet, known: Sequence[KnownRun], shutdown: MarkedShutdown) -> str:

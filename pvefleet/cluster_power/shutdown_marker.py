@@ -49,7 +49,7 @@ ADVANCE = f"""\
 run=$1
 [ -n "$run" ] || read -r run _ <{BASE}/lease || exit
 [ "$marked" = "$run" ] || boot=$this_boot written=$now earlier=
-[ "$2" != {StartState.BEGUN} ] || boot=$this_boot written=$now
+[ "$2" != {StartState.STARTING} ] || boot=$this_boot written=$now
 store "$run" "$2" "$boot" "$written" $earlier
 """
 """Sets a node's marker to another state. Arguments: the shutdown's run as for :func:`mark_argv`, and the state."""

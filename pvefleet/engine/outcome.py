@@ -21,8 +21,8 @@ class Outcome(Generic[P]):
     Attributes:
         run: the run's ID.
         acted: the steps that have acted, or may have.
-        phases: the last phase of each step that has begun.
-        output: the journaled output of each step that has begun.
+        phases: the last phase of each step that has started.
+        output: the journaled output of each step that has started.
         reasons: what each step has observed in its last phase.
         applied: the run is closed and has made the whole change, although a final check may have failed.
         incomplete: the run has acted without succeeding, and no undo has reverted what failed.

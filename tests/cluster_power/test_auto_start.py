@@ -165,7 +165,7 @@ def test_agent_does_not_start_the_cluster_when_another_agent_began_the_start_fir
 
     reboot(stage, "pve02")
     assert agent_polls(stage, "pve02")
-    assert poll(stage, "pve02") == "the start has already begun"
+    assert poll(stage, "pve02") == "cluster.start has already been started"
     assert (agent_polls(stage, "pve02"), starts(stage)) == (False, [RunState.PARTLY])
 
 
@@ -254,14 +254,14 @@ def test_cluster_start_interrupted_by_a_reboot_is_retried_only_by_the_agent_that
     for name in NODES:
         reboot(stage, name)
 
-    assert poll(stage, "pve02") == "the start has already begun"
+    assert poll(stage, "pve02") == "cluster.start has already been started"
     assert agent_polls(stage, "pve01")
     assert "SIT-E-0020" in findings(stage)
     if is_automatic:
         assert poll(stage) is RunState.DONE
         assert (running_guests(stage), starts(stage)) == (SITE_PLACEMENT, [RunState.CLEANED, RunState.DONE])
     else:
-        assert poll(stage) == "the start has already begun"
+        assert poll(stage) == "cluster.start has already been started"
 
 
 @pytest.mark.slow

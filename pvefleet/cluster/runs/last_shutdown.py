@@ -15,7 +15,7 @@ from pvefleet.findings.site import SITE_NOT_STARTED
 _REASONS = {
     StartState.MANUAL: "has not been started since",
     StartState.REQUESTED: "its automatic start is still waiting",
-    StartState.BEGUN: "cluster.start has not completed",
+    StartState.STARTING: "cluster.start has not completed",
     StartState.CANCELLED: "its automatic start was cancelled by a later change",
     StartState.EXPIRED: f"its automatic start expired after {MAX_WAIT_HOURS} hours",
 }
@@ -83,7 +83,7 @@ def pending_start_findings(facts: ClusterFacts) -> Iterator[Finding]:
     shutdown = marked_shutdown(facts)
     if shutdown is None or shutdown.state is StartState.DONE:
         return
-    if shutdown.state is StartState.BEGUN:
+    if shutdown.state is StartState.STARTING:
         leases = (node.held_run.value for node in facts.responding_nodes if node.held_run)
         if not shutdown.rebooted and any(lease and lease.procedure == "cluster.start" for lease in leases):
             # The open run has its own finding.

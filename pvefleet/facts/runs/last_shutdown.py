@@ -26,7 +26,7 @@ class StartState(StrEnum):
     """The operator must run ``cluster.start``."""
     REQUESTED = "requested"
     """The agent runs ``cluster.start`` as soon as the cluster is ready."""
-    BEGUN = "begun"
+    STARTING = "begun"
     """A ``cluster.start`` is in progress, or has not succeeded."""
     CANCELLED = "cancelled"
     """The automatic start was cancelled, because the operator has changed the cluster since the shutdown."""
