@@ -15,6 +15,7 @@ from enum import StrEnum
 from parsers.errors import ParseError
 from pvefleet.core.copy_progress import CopyProgress, average_rate, percent_of, read_progress
 from pvefleet.facts.guests.replication import LOGS, STATE
+from pvefleet.facts.guests.transfers_program import IO_UNIT, work_units
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.facts.section import ParsedSection
@@ -30,8 +31,6 @@ set -- {FOLDER}/restore-*/log
 [ -e "$1" ] || grep -qsE '"pid"|:(q|vz)migrate:[^ ]*( [01])?$' {STATE} {_TASK_LOGS}/active || exit 0
 exec python3 -ISB -c {shlex.quote(_PROGRAM)}
 """
-_IO_UNIT, _CPU_UNIT = 64 * 2**20, 60
-"""Work is counted in these bytes and seconds. A stalled task, which only polls and logs, needs hours for one unit."""
 
 
 class TransferKind(StrEnum):
@@ -69,10 +68,10 @@ def _transfer(line: str) -> Transfer:
     try:
         row = json.loads(line)
         logged = next(filter(None, (read_progress(text, row["estimate"]) for text in reversed(row["log"]))), None)
-        position = (logged and replace(logged, rate=None), row["io"] // _IO_UNIT, row["cpu"] // _CPU_UNIT)
+        position = (logged and replace(logged, rate=None), *work_units(row))
         written = int(row["written"])
-        progress = logged or (CopyProgress(written) if written >= _IO_UNIT else None)
-        if progress and progress.rate is None and written >= _IO_UNIT:
+        progress = logged or (CopyProgress(written) if written >= IO_UNIT else None)
+        if progress and progress.rate is None and written >= IO_UNIT:
             progress = replace(progress, rate=average_rate(written, row["age"]))
         if progress and progress.percent is None:
             progress = replace(progress, percent=percent_of(progress.copied, row["size"]))

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 _TAIL_BYTES, _TAIL_LINES = 4096, 4
 _STATE, _PARENT, _USER_TICKS, _SYSTEM_TICKS, _START = 0, 1, 11, 12, 19
 """Fields of /proc/PID/stat, counted from the one after the name."""
+IO_UNIT, _CPU_UNIT = 64 * 2**20, 60
+"""Work is counted in these bytes and seconds. A stalled task, which only polls and logs, needs hours for one unit."""
 
 _Found = Iterator[tuple[str, str, str, str, Path]]
 """The kind, the VMID, an ID of the attempt, the PID and the log of each transfer."""
@@ -22,7 +24,7 @@ def _read(path: Path | str, tail: int = 0) -> str:
             if tail:
                 file.seek(max(os.fstat(file.fileno()).st_size - tail, 0))
             return file.read().decode(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
         return ""
 
 
@@ -56,6 +58,17 @@ class _Processes:
                 written, start = max((written, start), (int(counters.get("wchar", 0)), int(fields[_START])))
         age = float(_read("/proc/uptime").split()[0]) - start / ticks
         return {"io": io, "cpu": cpu / ticks, "written": written, "age": age, "size": max(map(_input_size, pids))}
+
+
+def work_units(work: Mapping[str, float]) -> tuple[float, float]:
+    """Return a value that changes as long as the processes with this *work* copy data."""
+    return work["io"] // IO_UNIT, work["cpu"] // _CPU_UNIT
+
+
+def position_of(pid: int) -> tuple[float, float] | None:
+    """Return the :func:`work_units` of a process and its descendants; None if the process has ended."""
+    processes = _Processes()
+    return work_units(processes.work(str(pid))) if str(pid) in processes.stats else None
 
 
 def _input_size(pid: str) -> int:

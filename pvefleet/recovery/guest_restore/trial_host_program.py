@@ -20,6 +20,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from pvefleet.core.failure_reason import failure_reason, last_message
+from pvefleet.facts.guests.transfers_program import position_of
 from pvefleet.node_runtime.durable_files import replace_file
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan
 
@@ -164,9 +165,11 @@ class Host:
     ) -> str:
         """Run a native command and return its output. Raise StepFailed if it fails; *name* labels it there.
 
-        Meanwhile, *state* gets a heartbeat and, with *follow*, the command's last line as its progress.
+        Meanwhile, *state* gets a heartbeat. With *follow*, the command copies data: its last line is the progress of
+        *state*, and *timeout* limits only a stall.
         """
         name, end = name or " ".join(argv[:3]), self.monotonic() + timeout
+        position = None
         # The output goes to a file, because a started guest would keep a pipe open.
         with tempfile.TemporaryFile("ab+", dir=self.root / "run") as output:
 
@@ -180,9 +183,13 @@ class Host:
                     state.alive_at = self.now()
                     state.progress = (last_message(lines(_OUTPUT_BYTES)) if follow else "") or state.progress
                     self.try_to_save(state)
+                if follow and (current := position_of(process.pid)) != position:
+                    position, end = current, self.monotonic() + timeout
                 if self.monotonic() > end:
                     _terminate(process)
-                    raise StepFailed(f"{name} timed out after {timeout:.0f} s")
+                    raise StepFailed(
+                        f"{name} {'made no progress for' if follow else 'timed out after'} {timeout:.0f} s"
+                    )
                 with suppress(subprocess.TimeoutExpired):
                     process.wait(_HEARTBEAT_SECONDS)
             printed = lines(_OUTPUT_BYTES)

@@ -25,7 +25,8 @@ from pvefleet.recovery.guest_restore.trial_host_program import Host, StepFailed,
 from pvefleet.recovery.guest_restore.volume_listing import LIST_VOLUMES
 
 LOCK = "run/pvefleet-restore-test.lock"
-RESTORE_SECONDS = 86400.0
+_STALL_SECONDS = 3600.0
+"""Longer than for other restores, because a stalled test is terminated and counts as failed."""
 COMMAND_SECONDS = 600.0
 _ARMED_SECONDS = 300.0
 """How long the timer waits for an armed test to be started."""
@@ -86,7 +87,7 @@ def _restore_and_start(host: Host, state: TrialState) -> None:
     _require_unused_id(host, state)
     state.restore_started, state.alive_at, state.progress = True, host.now(), f"restoring {plan.archive}"
     host.save(state)
-    host.run(plan.restore_argv, RESTORE_SECONDS, state, follow=True)
+    host.run(plan.restore_argv, _STALL_SECONDS, state, follow=True)
     config = _isolate(host, state)
     if missing := [disk for disk in plan.disks if not option(config, disk)]:
         raise StepFailed(f"the restore has created no volume for {', '.join(missing)}")
@@ -116,7 +117,7 @@ def _verify_archive(host: Host, state: TrialState) -> None:
     except StepFailed as error:
         raise _Aborted(str(error)) from error
     try:
-        host.run((*check_command(archive), path), RESTORE_SECONDS, state, name="the check")
+        host.run((*check_command(archive), path), _STALL_SECONDS, state, follow=True, name="the check")
     except StepFailed as error:
         raise StepFailed(f"{DAMAGED}: {error}") from error
 

@@ -31,13 +31,15 @@ from pvefleet.recovery.guest_restore import trial_program
 from pvefleet.recovery.guest_restore.checks import is_online, is_owned_by
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.recovery.guest_restore.trial_host_program import TrialState
-from pvefleet.recovery.guest_restore.trial_program import COMMAND_SECONDS, LOCK, RESTORE_SECONDS
+from pvefleet.recovery.guest_restore.trial_program import COMMAND_SECONDS, LOCK
 
 READS = frozenset({ACTIVE_RESTORE_TEST, RESTORE_TESTS, TASKS})
 TASK = "restore-test"
 # The file is Python source. It keeps its name, because a test that release 0.3.0 has armed stores a zip file there.
 _PROGRAM = ("/usr/bin/python3", "-ISB", f"{FOLDER}/program.zip")
 _ARM_SECONDS = 90.0
+_TEST_SECONDS = 30 * 86400.0
+"""Only a last resort: the node itself ends a test that has stalled."""
 _CALL = f"""\
 import sys
 from pathlib import Path
@@ -51,7 +53,7 @@ _REMOVE = f"systemctl stop {TASK_UNIT}{TASK} 2>/dev/null\nexec {' '.join(_PROGRA
 
 def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     """Return the steps of one test. They are atomic, because the node cleans up by itself after any failure."""
-    node, seconds = plan.node, 2 * RESTORE_SECONDS + plan.agent_timeout + 6 * COMMAND_SECONDS
+    node, seconds = plan.node, _TEST_SECONDS + plan.agent_timeout
     has_quorum = partial(can_start_guests, node=node)
     remove = Step(
         id=f"remove/{plan.vmid}",
