@@ -293,8 +293,8 @@ def what_if(
       pvefleet ha.what-if --lost pve02
       pvefleet ha.what-if --add-rule db --guests 104,105 --apart --lost pve02
     """
+    from pvefleet.failover.what_if_command import run_what_if
     from pvefleet.ha import rules_command
-    from pvefleet.ha.what_if_command import run_what_if
 
     rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
     return run_what_if(c.fleet, lost=lost, drain=drain, rule=add_rule, request=rules_command.parse_rule_options(**rule))

@@ -71,12 +71,17 @@ class FailoverOptions:
 
 
 def decide_failover(
-    facts: ClusterFacts, options: FailoverOptions, accepted: frozenset[str] = frozenset(), *, hypothetical: bool = False
+    facts: ClusterFacts,
+    options: FailoverOptions,
+    accepted: frozenset[str] = frozenset(),
+    *,
+    hypothetical: bool = False,
+    unavailable: frozenset[str] = frozenset(),
 ) -> Decision:
     """Return where the failed node's guests go, and why others stay. *accepted* risks are ``CODE:SUBJECT``.
 
     *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *hypothetical*, the node is
-    only assumed to fail right now, and EVIDENCE is not needed.
+    only assumed to fail right now, and EVIDENCE is not needed. The *unavailable* nodes are assumed to be gone too.
     """
     inventory = guest_inventory(facts)
     chosen = (
@@ -123,7 +128,7 @@ def decide_failover(
         return (all_start or (needed.onboot and not none_starts)) and not site_held_for(facts, needed.vmid)
 
     terms = PlacementTerms(end, options.most_lost, starts, accepted)
-    targets = candidate_nodes(facts, options)
+    targets = tuple(node for node in candidate_nodes(facts, options) if node.name not in unavailable)
     for place in targets:
         # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.
         place.memory -= ha_memory / len(targets)

@@ -84,6 +84,11 @@ class NotMoved:
     rejected: tuple[Rejected, ...] = ()
     risks: tuple[Risk, ...] = ()
 
+    @property
+    def further_reasons(self) -> tuple[str, ...]:
+        """The risks that *why* does not state, and why each node was rejected."""
+        return (*(risk.why for risk in self.risks[1:]), *(f"{target.node}: {target.why}" for target in self.rejected))
+
 
 @dataclass(frozen=True, slots=True)
 class Decision:

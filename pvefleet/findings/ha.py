@@ -386,8 +386,8 @@ NODE_PRIORITIES_EQUALIZED = Kind(
 
 GUESTS_WITHOUT_NODE = Kind(
     "HAV-W-0038",
-    "HA would find no node for some resources",
-    "In the simulated scenario, these HA resources would stay on their node or stay down. Either their rules allow no "
+    "some guests would not reach another node",
+    "In the simulated scenario, these guests would stay on their node or stay down. Either their HA rules allow no "
     "other node, or the selected node lacks something that they need.",
     manual_step("Allow more nodes in the rules of these resources, or put their disks on shared or replicated storage"),
     pvefleet_step("List the rules", "pvefleet ha.rules"),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from pvefleet.cluster.advice.votes import missing_votes_fix
@@ -18,18 +18,16 @@ from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
-from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY, REMAINING_NODES_LOSE_QUORUM
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.placement.fit import Doubt, Need, doubt_findings
+from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
-from pvefleet.guests.placement.node_fit import can_migrate, can_recover
-from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha import estimate
 from pvefleet.ha.estimate import Estimate, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
 from pvefleet.ha.manage_rules import conflict_findings
+from pvefleet.ha.manual_moves import ForecastFailover, ManualMove, blocked_move_findings, manual_moves
 from pvefleet.ha.rule_conflicts import abbreviate_names
 from pvefleet.ha.rule_request import RuleRequest, requested_rule, resolve_node_names, sid_of
 from pvefleet.ha.rule_settings import configured_rules, require_rule_support, with_rules
@@ -59,8 +57,13 @@ class Scenario:
     rule_request: RuleRequest = field(default_factory=RuleRequest)
 
 
-def simulate_scenario(facts: ClusterFacts, scenario: Scenario) -> WhatIfReport:
-    """Simulate the scenario. Requires the HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM sections."""
+def simulate_scenario(
+    facts: ClusterFacts, scenario: Scenario, forecast_failover: ForecastFailover | None = None
+) -> WhatIfReport:
+    """Simulate the scenario. Requires the HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM sections.
+
+    Without *forecast_failover*, the guests that HA does not move are listed, but not judged.
+    """
     members = membership(facts)
     current = simulated = build_ha_model(facts)
     if facts.responding_nodes and (current.resources is None or current.available_nodes is None):
@@ -82,12 +85,17 @@ def simulate_scenario(facts: ClusterFacts, scenario: Scenario) -> WhatIfReport:
         findings += conflict_findings(current, simulated, scenario.rule)
     estimated = estimate.estimate_placement(facts, simulated, lost=lost, drained=drained)
     quorate = keeps_quorum(facts, lost)
-    fates = tuple(_guest_outcomes(facts, simulated, estimated, lost, drained, quorate=quorate))
+    running = (guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
+    left = [guest for guest in running if sid_of(guest) not in estimated.outcomes]
+    moves = manual_moves(facts, left, lost, drained, forecast_failover) if forecast_failover else {}
+    fates = tuple(_guest_outcomes(facts, simulated, estimated, moves, lost=lost, drained=drained, quorate=quorate))
     guests = tuple(fate for fate, _ in fates)
     findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
     findings += host_tuning_findings(facts, {row.vmid: row.target or "" for row in guests if row.target != row.source})
     nodes = tuple(_node_outcomes(facts, simulated, guests, lost | drained))
     findings += _findings(facts, guests, nodes, sorted(lost), quorate=quorate)
+    blocked = [guest for guest in left if (move := moves.get(guest.vmid)) and move.obstacles and not move.doubts]
+    findings += blocked_move_findings(blocked, lost)
     return WhatIfReport(
         **common_fields(facts, findings),
         lost=tuple(sorted(lost)),
@@ -114,18 +122,19 @@ def _guest_outcomes(
     facts: ClusterFacts,
     ha: HaModel,
     estimated: Estimate,
+    moves: Mapping[int, ManualMove],
+    *,
     lost: frozenset[str],
     drained: frozenset[str],
-    *,
     quorate: bool,
 ) -> Iterator[tuple[GuestForecast, tuple[Doubt, ...]]]:
-    remaining = sorted({node.name for node in quorate_nodes(facts)} - lost - drained)
     for guest in guest_inventory(facts).guests:
         outcome = estimated.outcomes.get(sid_of(guest))
         if outcome is None and guest.node not in lost | drained:
             continue
-        fate = outcome or _non_ha_outcome(facts, guest, lost, remaining)
-        doubts: tuple[Doubt, ...] = ()
+        move = moves.get(guest.vmid)
+        fate = outcome or _non_ha_outcome(guest, move, is_lost=guest.node in lost)
+        doubts = move.doubts if move else ()
         if outcome and not quorate:
             fate = PredictedOutcome(
                 OutcomeKind.STUCK, guest.node, "", runs=False, reason="HA starts no guests without quorum"
@@ -149,23 +158,9 @@ def _guest_outcomes(
         yield row, doubts
 
 
-def _non_ha_outcome(
-    facts: ClusterFacts, guest: Guest, lost: frozenset[str], remaining: Sequence[str]
-) -> PredictedOutcome:
-    """Return the command that moves a running guest, or its obstacles on the best of the *remaining* nodes."""
-    runs, is_lost = guest.state is GuestState.RUNNING, guest.node in lost
-    reason = (
-        f"fail over with {PROGRAM} guest.failover {guest.node}" if is_lost else f"move with {PROGRAM} guest.migrate"
-    )
-    # A failover ejects a missing ISO image itself.
-    fits = [
-        can_recover(facts, guest, node).without(Need.MEDIUM) if is_lost else can_migrate(facts, guest, node)
-        for node in (remaining if runs else ())
-    ]
-    if fits and (best := min(fits, key=lambda fit: len(fit.obstacles))).obstacles:
-        reason = f"cannot {'start on another node' if is_lost else 'migrate'}: {best.all_obstacles}"
-    target = "" if is_lost else guest.node
-    return PredictedOutcome(OutcomeKind.LEFT, guest.node, target, runs and not is_lost, reason=reason if runs else "")
+def _non_ha_outcome(guest: Guest, move: ManualMove | None, *, is_lost: bool) -> PredictedOutcome:
+    target, runs = ("", False) if is_lost else (guest.node, guest.state is GuestState.RUNNING)
+    return PredictedOutcome(OutcomeKind.LEFT, guest.node, target, runs, reason=move.text if move else "")
 
 
 def _node_outcomes(

@@ -30,6 +30,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover.decide import FailoverOptions, cluster_storages, cluster_time, decide_failover
 from pvefleet.failover.decision import NotMoved, Relocated
+from pvefleet.failover.forecast import later_start_obstacles
 from pvefleet.failover.start_steps import failover_waves
 from pvefleet.findings import drill as kinds
 from pvefleet.findings.ha import REMAINING_NODES_LOSE_QUORUM
@@ -53,7 +54,7 @@ from pvefleet.ha.what_if import keeps_quorum
 from pvefleet.ha.what_if_report import GuestForecast
 from pvefleet.recovery.guest_restore.decide import starts_by_default
 from pvefleet.runbooks.drill_fixes import BACKUP_TOO_OLD, START_TOO_LATE, replication_fix
-from pvefleet.runbooks.drill_obstacles import restore_obstacles, start_obstacles
+from pvefleet.runbooks.drill_obstacles import restore_obstacles
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, RestoreTest
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.values import nodes_with_unread_pools, pool_failures
@@ -188,9 +189,7 @@ def _drill_node(
             row = replace(
                 row, way=DrillMethod.FAILOVER, target=moved.target, moment=moved.moment, recovery_seconds=seconds
             )
-            # A failover does not check the devices and files of a guest that it leaves stopped.
-            obstacles = () if moved.start else start_obstacles(facts, guest, (moved.target,))
-            row = replace(row, start=moved.start, obstacles=obstacles)
+            row = replace(row, start=moved.start, obstacles=later_start_obstacles(facts, guest, moved))
         elif guest.conf is None:
             row = replace(row, way=DrillMethod.UNKNOWN, obstacles=(staying[guest.vmid].why,))
         else:
@@ -259,8 +258,7 @@ def _unmoved_guest_row(
             )
     no_disks = "HA would start the guest on a node that does not have its disks"
     obstacles = [f"HA: {prediction.why}" if prediction.why else no_disks] if prediction else [not_moved.why]
-    obstacles += [risk.why for risk in not_moved.risks[1:]]
-    obstacles += [f"{rejection.node}: {rejection.why}" for rejection in not_moved.rejected]
+    obstacles += not_moved.further_reasons
     pools = [(node.name, pool_of(facts, node.name)) for node in facts.responding_nodes if node.name != row.node]
     replicas = [(replica_of(guest_needs, pool, now=now), name) for name, pool in pools if pool and guest_needs.disks]
     complete = sorted((copy.synced_at or 0, name) for copy, name in replicas if not copy.problem)

@@ -2,25 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from pvefleet.facts.backup.backups import RestorePoint, Verification
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.failover.forecast import start_obstacles
 from pvefleet.guests.backup.backups import disks_outside_backup
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.placement.fit import Doubt, Need
-from pvefleet.guests.placement.node_fit import can_start, needs_of
-from pvefleet.guests.placement.target_node import target_node
+from pvefleet.guests.placement.fit import Need
 from pvefleet.guests.replicas.coverage import local_disks
-
-
-def start_obstacles(facts: ClusterFacts, guest: Guest, nodes: Iterable[str], *ignored: Need) -> tuple[str, ...]:
-    """Return why the guest would not start on the best of *nodes*. A recovery ejects missing ISO images itself."""
-    needs = needs_of(facts, guest)
-    if isinstance(needs, Doubt):
-        return ()
-    fits = (can_start(needs, target_node(facts, node)).without(Need.MEDIUM, *ignored) for node in nodes)
-    return tuple(obstacle.why for obstacle in min((fit.obstacles for fit in fits), key=len, default=()))
 
 
 def restore_obstacles(facts: ClusterFacts, guest: Guest, backup: RestorePoint) -> Iterator[str]:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from pvefleet.core.errors import ExitCode, Refused, UsageError
+from pvefleet.failover.forecast import forecast_failover
 from pvefleet.ha import rules_command
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if import Scenario, simulate_scenario
@@ -24,6 +25,7 @@ def what_if(world: World, lost: str = "", drained: str = "", **rule_options: Any
     return simulate_scenario(
         what_if_facts(world),
         Scenario(tuple(lost.split()), tuple(drained.split()), "new" if rule_options else "", request),
+        forecast_failover,
     )
 
 
@@ -36,9 +38,28 @@ def test_what_if_a_node_is_lost_recovers_ha_guests_but_not_non_ha_guests() -> No
         102: (OutcomeKind.LEFT, None),
         103: (OutcomeKind.STAYS, "pve02"),
     }
-    assert next(guest.why for guest in report.guests if guest.vmid == 102) == "fail over with fab guest.failover pve01"
+    assert report.guests[2].why == "fail over to pve02 with fab guest.failover pve01, then start the guest"
     assert report.exit_code is ExitCode.OK
     assert "ignores memory" in report.estimate[1]
+
+
+def test_a_manual_failover_does_not_choose_another_node_of_the_scenario() -> None:
+    report = what_if(make_what_if_world(5), lost="pve01 pve02", drained="pve03 pve04")
+
+    assert report.guests[2].why.startswith("fail over to pve05 ")
+
+
+@pytest.mark.parametrize(
+    ("option", "task"), [("lost", "runbook.drill --lost pve01"), ("drained", "node.drain pve01 --plan")]
+)
+def test_a_non_ha_guest_that_cannot_leave_its_node_is_a_warning(option: str, task: str) -> None:
+    world = make_what_if_world()
+    world.shared.confs[world.place(102)] += "hostpci0: 0000:01:00.0\n"
+
+    report = what_if(world, **{option: "pve01"})
+
+    assert "hostpci0" in report.guests[2].why
+    assert [(finding.code, *finding.commands) for finding in report.findings] == [("HAV-W-0038", f"fab {task}")]
 
 
 def test_what_if_a_node_is_drained_moves_ha_guests_and_leaves_non_ha_guests() -> None:

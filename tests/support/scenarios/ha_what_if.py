@@ -5,9 +5,10 @@ from __future__ import annotations
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if_report import WhatIfReport
 from tests.support.in_memory.world import World, make_storage_world
@@ -26,7 +27,7 @@ def make_what_if_world(nodes: int = 3) -> World:
 
 
 def what_if_facts(world: World) -> ClusterFacts:
-    sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
+    sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM, ZFS)
     return world.facts(*sections)
 
 

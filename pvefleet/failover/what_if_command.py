@@ -5,17 +5,19 @@ from __future__ import annotations
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.failover.forecast import forecast_failover
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.rule_request import RuleRequest
 from pvefleet.ha.rules_command import add_rule
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.ha.what_if_report import WhatIfReport
 
-_READS = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM, TRANSFER_NETWORKS)
+_READS = (HA, GUESTS, GUEST_CONFIGS, ROOM, TRANSFER_NETWORKS)
 
 
 def run_what_if(fleet: Fleet, *, lost: str, drain: str, rule: str, request: RuleRequest) -> WhatIfReport:
@@ -28,7 +30,8 @@ def run_what_if(fleet: Fleet, *, lost: str, drain: str, rule: str, request: Rule
     elif request != RuleRequest():
         raise UsageError("rule options require --add-rule", hint="pass --add-rule NAME, or omit the rule options")
     scenario = Scenario(_split_names(lost), _split_names(drain), rule, request)
-    return simulate_scenario(fleet.facts(*_READS), scenario)
+    facts = fleet.facts(*_READS, *((REPLICATION, ZFS) if lost else (REPLICATION_CONFIG,)))
+    return simulate_scenario(facts, scenario, forecast_failover)
 
 
 def _split_names(text: str) -> tuple[str, ...]:

@@ -1,0 +1,71 @@
+"""The part of ``ha.what-if`` about running guests that the operator would have to move, because HA does not."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.ha import GUESTS_WITHOUT_NODE
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.placement.fit import Doubt
+from pvefleet.guests.placement.node_fit import can_migrate
+from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.ha.rule_conflicts import abbreviate_names
+from pvefleet.ha.rule_request import sid_of
+
+
+@dataclass(frozen=True, slots=True)
+class ManualMove:
+    """The *action* with which the operator moves a guest, unless there are *obstacles*."""
+
+    vmid: int
+    action: str
+    obstacles: tuple[str, ...]
+    doubts: tuple[Doubt, ...]
+
+    @property
+    def text(self) -> str:
+        """The obstacles, or else the action."""
+        return "; ".join(self.obstacles) or self.action
+
+
+ForecastFailover = Callable[[ClusterFacts, str, frozenset[str]], Iterable[ManualMove]]
+"""Returns the moves for a lost node, given all nodes that cannot receive guests."""
+
+
+def manual_moves(
+    facts: ClusterFacts,
+    guests: Sequence[Guest],
+    lost: frozenset[str],
+    drained: frozenset[str],
+    forecast_failover: ForecastFailover,
+) -> dict[int, ManualMove]:
+    """Return the move of each of the *guests* that is on a lost or drained node, by VMID."""
+    vmids, remaining = {guest.vmid for guest in guests}, {node.name for node in quorate_nodes(facts)} - lost - drained
+    moves = [_migration(facts, guest, sorted(remaining)) for guest in guests if guest.node in drained - lost]
+    for node in lost & {guest.node for guest in guests}:
+        moves += forecast_failover(facts, node, lost | drained)
+    return {move.vmid: move for move in moves if move.vmid in vmids}
+
+
+def blocked_move_findings(blocked: Sequence[Guest], lost: frozenset[str]) -> Iterator[Finding]:
+    """Yield a finding for each node that has *blocked* guests."""
+    for node in sorted({guest.node for guest in blocked}):
+        names = abbreviate_names([sid_of(guest) for guest in blocked if guest.node == node])
+        move = "failover" if node in lost else "migration"
+        task = f"runbook.drill --lost {node}" if node in lost else f"node.drain {node} --plan"
+        fix = (pvefleet_step("Show the fix for each guest", f"{PROGRAM} {task}"),)
+        yield GUESTS_WITHOUT_NODE.finding(node, f"a manual {move} of {names} from {node} would be blocked", fix=fix)
+
+
+def _migration(facts: ClusterFacts, guest: Guest, targets: Sequence[str]) -> ManualMove:
+    if not targets:
+        return ManualMove(guest.vmid, "", ("no other node is available",), ())
+    fits = (can_migrate(facts, guest, node) for node in targets)
+    best = min(fits, key=lambda fit: (len(fit.obstacles), len(fit.doubts)))
+    obstacles = tuple(obstacle.why for obstacle in best.obstacles)
+    return ManualMove(guest.vmid, f"move with {PROGRAM} guest.migrate", obstacles, best.doubts)
