@@ -60,7 +60,7 @@ def report(c, run=""):
         "plan": _PLAN,
         "yes": _YES,
         "confirm": "The confirmation text that the run needs, such as 'pve02 is off' or '3 done'.",
-        "accept": "Accept a boot failure that has stopped node.reboot: CODE[:SUBJECT]=REASON. Repeatable.",
+        "accept": "Accept a risk of the new plan, or a boot failure in node.reboot: CODE[:SUBJECT]=REASON. Repeatable.",
     },
 )
 def resume(c, run="", yes=False, confirm="", accept=None, plan=False):

@@ -61,6 +61,7 @@ class ChangeOptions:
         shared_accepts: ``accept`` covers several changes, so use only the entries that apply to this change.
         asks_to_apply: the task only plans unless ``--apply`` is given.
         quiet: print neither the plan nor the progress. For callers of the Python API, which have no command line.
+        is_retry: the operator has typed ``run.resume``, which takes ``--accept`` but not the options of the task.
     """
 
     plan: bool = False
@@ -73,6 +74,7 @@ class ChangeOptions:
     shared_accepts: bool = False
     asks_to_apply: bool = False
     quiet: bool = False
+    is_retry: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,6 +200,7 @@ def _plan_and_run(
         planned = amend(planning.plan_with_retry(procedure, facts, accepts, polls))
         typed = "" if options.quiet else typed_command(sys.argv, procedure.name)
         planned = replace(planned, report=with_off_statements(with_typed_options(planned.report, typed), typed))
+        typed = typed_command(sys.argv, "run.resume") if options.is_retry else typed
         if options.plan:
             if options.quiet or planned.report.refusals or not planned.report.steps:
                 return planned.report

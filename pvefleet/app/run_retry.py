@@ -45,7 +45,7 @@ def retry_run(
         report = run_change(
             fleet,
             _for_guests(procedure, _unfinished_guests(failed, lanes, review)),
-            replace(options, accept=(*accepts, *options.accept), shared_accepts=True),
+            replace(options, accept=(*accepts, *options.accept), shared_accepts=True, is_retry=True),
             partial(_with_new_losses, review=review),
         )
         if not isinstance(report, PlanReport) or (options.plan and (report.steps or report.refusals)):

@@ -61,8 +61,10 @@ def run_advice(
 ) -> tuple[Fix, str]:
     """Return the advice of a run and its next command. *causes* and *leftovers* come first, *closing* last."""
     steps = (*from_steps, *procedure.advice(outcome))
-    if causes and not outcome.is_open:
-        steps += (pvefleet_step("repeat the change", outcome.resume_command, condition="After that repair"),)
+    can_repeat = bool(causes) or (outcome.failed and bool(outcome.stuck) and not outcome.applied)
+    if can_repeat and not outcome.is_open:
+        condition = "After that repair" if causes else "If the error above was temporary or has been corrected"
+        steps += (pvefleet_step("repeat the change", outcome.resume_command, condition=condition),)
     if outcome.is_open:
         allowed = (outcome.resume_command, outcome.abort_command)
         steps = tuple(step for step in steps if not step.is_suggestion or step.command in allowed)
@@ -72,7 +74,7 @@ def run_advice(
     if leftovers:
         command = outcome.abort_command if outcome.is_open else leftovers[0].command
     else:
-        default = outcome.resume_command if causes else _default_command(procedure, outcome)
+        default = outcome.resume_command if can_repeat else _default_command(procedure, outcome)
         command = next((step.command for step in steps if step.is_suggestion), default)
     steps = (*causes, *leftovers, *steps, *run_next(command))
     explained = [step for step in steps if not step.is_suggestion]
