@@ -18,7 +18,7 @@ from pvefleet.engine.transfer_watch import STALL_SECONDS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE, HA_NOT_PROCESSING_COMMANDS
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.placement.host_tuning import host_tuning_findings
+from pvefleet.guests.placement.prerequisites import migration_doubts
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.startup import shutdown_timeout
 from pvefleet.guests.steps.downtime import CopyEstimate, impact_line, migration_impact
@@ -206,7 +206,7 @@ def findings_in_turn(
     pairs: set[tuple[str, str]] = set()
     for node, verdicts in verdicts_in_turn(facts, nodes, options):
         moves = (*verdicts.migrations, *verdicts.by_ha)
-        yield from host_tuning_findings(facts, {move.vmid: move.target for move in moves})
+        yield from migration_doubts(facts, {move.vmid: move.target for move in moves})
         yield from verdicts.unknown_findings(node)
         pairs.update((node, move.target) for move in moves)
     yield from transfer_findings(facts, pairs)

@@ -13,7 +13,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.placement.host_tuning import host_tuning_findings
+from pvefleet.guests.placement.prerequisites import migration_doubts
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.steps.copy_estimate import estimate_promised
 from pvefleet.guests.steps.downtime import impact_line, migration_impact, restart_impact
@@ -58,7 +58,7 @@ class _MoveGuest(Procedure[Premise]):
             guest for guest in guest_inventory(facts).guests if sid_of(guest) in movers and guest.node != self.node
         ]
         yield from transfer_findings(facts, ((guest.node, self.node) for guest in guests))
-        yield from host_tuning_findings(facts, {guest.vmid: self.node for guest in guests})
+        yield from migration_doubts(facts, {guest.vmid: self.node for guest in guests})
         for guest in guests:
             fit = target.fit(guest, by_ha=True, live=self.verb == MIGRATE)
             if fit.may_try:

@@ -35,7 +35,7 @@ from pvefleet.failover.data_loss import worst_loss
 from pvefleet.failover.from_replica import ReplicaRecovery
 from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST, UNREPLICATED_DATA
 from pvefleet.findings.guest_power import GUEST_IS_LOCKED
-from pvefleet.guests.placement.host_tuning import host_tuning_findings
+from pvefleet.guests.placement.prerequisites import migration_doubts
 from pvefleet.guests.placement.replica_fit import REPLICA_READS, deletion_notes, run_loses_no_data
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.placement.transfer_fit import transfer_findings
@@ -160,7 +160,7 @@ class _MigrationProcedure(Procedure[Premise]):
                 yield from deletion_notes(facts, _job_place(guest))
             yield from _hung_task_findings(facts, guest)
         places = ((guest.target, guest.vmid) for guest in plan.migrations if not guest.ha)
-        yield from host_tuning_findings(facts, {guest.vmid: guest.target for guest in plan.migrations})
+        yield from migration_doubts(facts, {guest.vmid: guest.target for guest in plan.migrations})
         yield from stale_import_findings(facts, places)
         yield from unread_import_findings(facts, {recovery.guest.target for recovery in plan.from_replicas})
         yield from transfer_findings(facts, ((guest.source, guest.target) for guest in plan.migrations))

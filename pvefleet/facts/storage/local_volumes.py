@@ -5,13 +5,14 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 
+from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import split_probes, with_probes
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, if_listed, read_once
 
 LocalVolumes = Mapping[str, Seen[frozenset[str]]]
-"""By storage, the last component of each volume's name. Only ZFS, LVM and directory storages are listed."""
+"""By storage, the last component of each volume's name. Only ZFS, LVM, Btrfs and directory storages are listed."""
 
 _NAME, _CONFIG = "local-volumes", "/etc/pve/storage.cfg"
 _STORAGES = r"""
@@ -33,6 +34,8 @@ while read -r type id place; do
   zfspool:) probe "storage-$id" zfs list -H -o name -t filesystem,volume -d 1 "$place" ;;
   lvm: | lvmthin:) probe "storage-$id" lvs --noheadings -o lv_name "$place" ;;
   dir:) probe "storage-$id" find -L "$place/images" -mindepth 2 -maxdepth 2 ;;
+  # A raw image is a subvolume whose name lacks the suffix.
+  btrfs:) probe "storage-$id" find -L "$place/images" -mindepth 2 -maxdepth 2 -printf '%f\\n%f.raw\\n' ;;
   esac
 done <<END
 $storages
@@ -46,6 +49,8 @@ def _read_names(text: str) -> frozenset[str]:
 
 def _read_storages(text: str) -> LocalVolumes:
     probes = split_probes(text)
+    if "script" not in probes.by_name:
+        raise ParseError(_NAME, "expected the end of the listing", excerpt=text[:80])
     storages = (key.removeprefix("storage-") for key in probes.by_name if key != "script")
     return {name: probes.read(f"storage-{name}", f"the volumes of storage {name}", _read_names) for name in storages}
 

@@ -6,11 +6,12 @@ no obstacle. :mod:`pvefleet.snapshots.prerequisites` has the lists for snapshots
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import manual_step, native_step
+from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.node_logins import MIGRATION, REPLICATION
@@ -18,6 +19,7 @@ from pvefleet.guests.backup.backups import disks_outside_backup
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Need, Obstacle
+from pvefleet.guests.placement.host_tuning import host_tuning_findings
 from pvefleet.guests.placement.node_fit import can_migrate, can_start, migrating_guest, needs_of
 from pvefleet.guests.placement.remedies import with_remedy
 from pvefleet.guests.placement.replica_fit import unusable_replica_findings
@@ -30,6 +32,7 @@ from pvefleet.guests.placement.volume_fit import (
     leftover_snapshots,
     missing_base_volumes,
     old_image_obstacles,
+    unlisted_storage_findings,
     volume_obstacles,
 )
 from pvefleet.guests.replicas.coverage import replicated_volumes
@@ -83,6 +86,13 @@ def migration_obstacles(
     if guest.ha_managed and (guest.lock or guest.has_running_task):
         # HA has started its next attempt, so can_migrate() has left these out.
         yield from old_image_obstacles(facts, guest, target)
+
+
+def migration_doubts(facts: ClusterFacts, targets: Mapping[int, str]) -> Iterator[Finding]:
+    """Yield a plan's notes about the settings and volumes that were not checked. *targets* are by VMID."""
+    yield from host_tuning_findings(facts, targets)
+    stopped = (guest for guest in guest_inventory(facts).guests if guest.state is GuestState.STOPPED)
+    yield from unlisted_storage_findings(facts, (guest for guest in stopped if guest.vmid in targets))
 
 
 def why_migration_fails(facts: ClusterFacts, vmid: int, targets: Iterable[str]) -> Obstacle | None:

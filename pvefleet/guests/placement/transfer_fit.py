@@ -6,7 +6,7 @@ asks for the target's only address in that network, and logs in again there.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.nodes.ssh_trust import host_key_findings
@@ -86,11 +86,17 @@ def _pair_findings(facts: ClusterFacts, source: str, target: str, purpose: str) 
         yield from outdated_key
     elif obstacle := next(transfer_obstacles(facts, source, target, purpose), None):
         yield TRANSFERS_WOULD_FAIL.finding(target, obstacle.why, fix=obstacle.fix)
-    elif any(login.timed_out for login in _logins(facts, source, target, purpose)):
-        problem = Problem(ProblemKind.FAILED, "the login timed out")
+    elif why := _why_untested(here, tuple(_logins(facts, source, target, purpose))):
+        problem = Problem(ProblemKind.FAILED, why)
         yield from doubt_notes(here, (Seen(f"the result of an SSH login to {target}", problem=problem),))
     yield from doubt_notes(here, (here.get(NODE_LOGINS), here.get(TRANSFER_NETWORKS)))
     yield from doubt_notes(there, (there.get(TRANSFER_NETWORKS),))
+
+
+def _why_untested(source: NodeFacts, logins: Sequence[NodeLogin]) -> str:
+    if not logins and (seen := source.get(NODE_LOGINS)) and seen.value is not None:
+        return "/etc/pve/.members has no online address for that node"
+    return "the login timed out" if any(login.timed_out for login in logins) else ""
 
 
 def _networks(node: NodeFacts | None) -> TransferNetworks | None:

@@ -22,10 +22,13 @@ def test_only_enabled_local_storages_are_listed_and_an_unmounted_directory_is_un
         "iso": "content iso",
     }
     config = "".join(f"dir: {name}\n\tpath {tmp_path}/my disks\n\t{option}\n\n" for name, option in options.items())
+    (tmp_path / "btrfs/images/101/vm-101-disk-0").mkdir(parents=True)
+    config += f"btrfs: fast\n\tpath {tmp_path}/btrfs\n\n"
     (tmp_path / "storage.cfg").write_text(f"{config}dir: usb\n\tpath {tmp_path}/usb\n")
     (source,) = LOCAL_VOLUMES.sources
     shell = source.shell.replace("/etc/pve", str(tmp_path)).replace(MARKER_PREFIX, f"{tmp_path}/probe.")
 
     listings = LOCAL_VOLUMES.parse(run_sources(replace(source, shell=shell))).value
 
+    assert "vm-101-disk-0.raw" in listings.pop("fast").value
     assert {name: seen.value for name, seen in listings.items()} == {"own": {"vm-100-disk-0.qcow2"}, "usb": None}
