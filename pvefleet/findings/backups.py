@@ -51,15 +51,15 @@ BACKUP_OLDER_THAN_RPO = Kind(
 BACKUP_FAILED = Kind(
     "BKP-I-0005",
     "backup failed",
-    "The last attempt to back up the guest to a storage failed.",
+    "The last attempt to back up the guest to a storage failed. No enabled backup job includes the guest.",
     *_READ_LOG,
 )
 
 REQUIRED_BACKUP_FAILED = Kind(
     "BKP-W-0006",
     "backup of a guest that needs a backup failed",
-    "The last attempt to back up the guest to a storage failed. Either hosts.toml sets backup_rpo_seconds, or the "
-    "cause is known and makes every further backup fail too.",
+    "The last attempt to back up the guest to a storage failed. A backup job includes the guest, hosts.toml sets "
+    "backup_rpo_seconds, or the cause is known and makes every further backup fail too.",
     *_READ_LOG,
 )
 

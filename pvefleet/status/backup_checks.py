@@ -24,6 +24,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings import backups as kinds
 from pvefleet.findings.backups import KEY_NOT_EXPORTED
 from pvefleet.findings.guests import SNAPSHOT_EXEMPTION_IGNORED, SNAPSHOTS_PILED_UP, TOO_MANY_SNAPSHOTS
+from pvefleet.findings.kind import Kind
 from pvefleet.guests.backup.backups import (
     BackupState,
     backup_times,
@@ -84,7 +85,8 @@ class _Checks:
         kind = kinds.NO_REQUIRED_BACKUP_JOB if required else kinds.NO_BACKUP_JOB
         yield from grouped_findings(facts, kind, "no backup job covers {guests}", uncovered, self.is_waived)
 
-        failures, failed = failed_backups(facts, now), []
+        failures = failed_backups(facts, now)
+        failed: dict[Kind, list[Violation]] = {kinds.REQUIRED_BACKUP_FAILED: [], kinds.BACKUP_FAILED: []}
         for guest in guests:
             if guest.vmid in failures:
                 node_name, attempt = failures[guest.vmid]
@@ -98,9 +100,11 @@ class _Checks:
                     yield _lasting_failure(facts, guest, cause, line, arguments)
                 else:
                     values = {"node": node_name, "upid": attempt.upid, "owner": guest.node}
-                    failed.append(Violation(guest, (line,), {**values, "arguments": arguments}))
-        kind = kinds.REQUIRED_BACKUP_FAILED if required else kinds.BACKUP_FAILED
-        yield from grouped_findings(facts, kind, "the last backup of {guests} failed", failed, self.is_waived)
+                    is_expected = required or coverage[guest.vmid].active
+                    kind = kinds.REQUIRED_BACKUP_FAILED if is_expected else kinds.BACKUP_FAILED
+                    failed[kind].append(Violation(guest, (line,), {**values, "arguments": arguments}))
+        for kind, violations in failed.items():
+            yield from grouped_findings(facts, kind, "the last backup of {guests} failed", violations, self.is_waived)
 
     def age_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the findings about backups that are old or missing, or whose age is unknown."""

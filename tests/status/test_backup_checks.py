@@ -45,19 +45,22 @@ def reported(world: World, **objectives: Any) -> dict[str, str]:
     return {finding.code: " ".join(finding.affected) for finding in findings if finding.code[:3] in ("BKP", "SNP")}
 
 
-def test_backup_problems_do_not_change_the_exit_code_without_configured_objectives() -> None:
+def test_only_a_failed_backup_job_changes_the_exit_code_without_configured_objectives() -> None:
     world = make_backed_up_world()
     assert check_report(backup_facts(world), objectives=DAILY).findings == ()
     world.backup_jobs["nightly"] += ";exclude 100"
     world.prune_backups(101)
     world.backup(101, age=9 * DAY)
-    world.backup_task("pve03", 102, "no space")
+    world.backup_task("pve01", 100, "no space")
     add_snapshots(world, 100, 11)
 
     report = check_report(backup_facts(world))
 
     assert [finding.code for finding in report.findings] == ["BKP-I-0001", "BKP-I-0005", "BKP-I-0003", "SNP-I-0007"]
     assert report.exit_code == 0
+
+    world.backup_task("pve03", 102, "no space")
+    assert check_report(backup_facts(world)).exit_code == 4
 
 
 @pytest.mark.parametrize(

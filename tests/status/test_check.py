@@ -148,6 +148,12 @@ def test_a_link_outage_during_the_peers_reboot_is_not_reported_as_flapping() -> 
     assert "went down once" in check(world).findings[0].message
 
 
+def test_the_lost_link_to_a_removed_node_is_not_reported_as_flapping() -> None:
+    world = World(3)
+    set_corosync_log(world, "pve01", (-60.0, link(4, 0, "down")))
+    assert codes(world) == []
+
+
 def test_a_link_outage_just_after_a_corosync_restart_is_not_reported_as_flapping() -> None:
     world = World(3)
     set_corosync_log(world, "pve02", (-60.0, STARTS))

@@ -128,11 +128,13 @@ def count_link_flaps(
     """Count how often *node* lost each link within the last hour, by peer node ID and link number.
 
     Two kinds of loss are not counted: one that ended with a start of corosync on the peer, because the peer was down,
-    and one that still lasts, because it has its own finding.
+    and one that still lasts, because it has its own finding. Nodes that have been removed are left out.
     """
     by_name = {other.name: other for other in facts.responding_nodes}
     lost: Counter[tuple[int, int]] = Counter()
     for drop in trouble.drops:
+        if membership.by_id(drop.peer) is None:
+            continue
         still_down = drop.recovered_at is None and link_state(node, drop.peer, drop.link) is LinkState.DOWN
         if not still_down and not _is_due_to_peer_restart(
             drop, _clock_offset(node), _corosync_start_times(by_name.get(membership.name_of(drop.peer)))

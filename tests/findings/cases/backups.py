@@ -90,7 +90,10 @@ CASES = (
         "BKP-W-0004", backup_checker(backup_rpo_seconds=DAY), make_backed_up_world, lambda world: world.listings.clear()
     ),
     Case(
-        "BKP-I-0005", backup_checker(), make_backed_up_world, lambda world: world.backup_task("pve01", 100, "no space")
+        "BKP-I-0005",
+        backup_checker(),
+        make_backed_up_world,
+        lambda world: (world.backup_jobs.clear(), world.backup_task("pve01", 100, "no space")),
     ),
     Case(
         "BKP-W-0006",

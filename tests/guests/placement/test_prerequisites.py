@@ -193,6 +193,25 @@ def test_a_wrong_address_or_a_greeting_blocks_a_migration_but_a_slow_login_does_
     assert (plan.exit_code, text in plan.findings[0].message) == (exit_code, True)
 
 
+@pytest.mark.parametrize("source", ["node-logins", "local-volumes", "transfer-networks"])
+def test_an_empty_answer_about_a_prerequisite_is_a_stated_doubt(world, run, source) -> None:
+    world["pve02"].overrides[source] = (0, "", "")
+
+    plan = run("guest.migrate 120 pve01 --plan")
+
+    assert (plan.exit_code, only(plan, "OUT-W-0002").subject) == (0, "pve02")
+
+
+def test_a_failure_without_a_known_cause_can_be_repeated_with_the_next_command(world, run) -> None:
+    world.obstacles["start", 120] = "kvm: unheard-of error"
+    failed = run("guest.start 120")
+    assert "unheard-of error" in failed.steps[0].why
+
+    del world.obstacles["start", 120]
+
+    assert run(failed.next_command.removeprefix(PROGRAM)).state is RunState.DONE
+
+
 @pytest.mark.parametrize(("network", "has"), [("10.99.0.0/24", "no address"), ("10.0.0.0/8", "2 addresses")])
 def test_a_target_needs_exactly_one_address_in_the_migration_network(world, run, network, has) -> None:
     world.transfer_networks["migration"] = network
@@ -214,12 +233,12 @@ def test_the_snapshot_of_a_killed_migration_blocks_the_next_offline_migration(wo
     assert run("guest.migrate 120 pve01 --plan").next_command == f"on pve02: zfs destroy {DISK}@__migration__"
 
 
-def test_a_backup_that_a_leftover_snapshot_blocks_is_a_warning(world, run) -> None:
+def test_a_backup_that_a_leftover_snapshot_blocks_is_led_to_the_snapshot(world, run) -> None:
     world.ct(105, "pve03", "rootfs: local-zfs:subvol-105-disk-0,size=4G\n", status="running")
     world.add_disks(105)
     world.backup_jobs["nightly"] = "all 1;storage pbs"
     world.backup_task("pve03", 105, "dataset already exists")
-    assert only(run("cluster.check"), "BKP-I-0005")
+    assert "zfs destroy" not in only(run("cluster.check"), "BKP-W-0006").fix
 
     world.disks(105)["rpool/data/subvol-105-disk-0"].snapshots.append(("vzdump", 7, 900))
 
