@@ -20,6 +20,7 @@ LAB_DIRECTORIES = ("tests/campaign", "tests/lab", "tests/system")
 """The lab suites collect only these directories."""
 SLOW_DIRECTORIES = (
     *LAB_DIRECTORIES,
+    "tests/native_syntax",
     *(f"tests/{name}" for name in ("advice", "benchmarks", "installations", "manual_changes", "runner", "unknown")),
 )
 """No test in these directories is quick, so ``make test`` does not import them."""
