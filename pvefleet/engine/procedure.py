@@ -275,7 +275,7 @@ class Traits:
         is_rescue: leave out a node with a full or read-only disk if no step acts there, as for ``rescued_guests``.
         members_only: ignore nodes that hosts.toml lists but that have not joined the cluster yet.
         per_guest_codes: codes of findings that exclude only the affected guest instead of refusing the whole change.
-        status_task: the report that shows what the procedure changes; the default next command after a failure.
+        status_task: the report that shows what the procedure changes; advised after a failure.
         next_task: the default next command after success, or if there is nothing to do; empty for none.
     """
 

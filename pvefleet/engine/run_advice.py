@@ -63,6 +63,7 @@ def run_advice(
     steps = (*from_steps, *procedure.advice(outcome))
     can_repeat = bool(causes) or (outcome.failed and bool(outcome.stuck) and not outcome.applied)
     if can_repeat and not outcome.is_open:
+        steps += () if causes else (pvefleet_step("Check the current state", procedure.traits.status_command),)
         condition = "After that repair" if causes else "If the error above was temporary or has been corrected"
         steps += (pvefleet_step("repeat the change", outcome.resume_command, condition=condition),)
     if outcome.is_open:

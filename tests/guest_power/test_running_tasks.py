@@ -117,5 +117,6 @@ def test_guest_start_that_hits_a_lock_timeout_names_the_task_that_holds_the_lock
 
     report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 
-    assert report.next[-2:] == (f"wait for the task, or end it on pve01: {end}", "fab guest.list")
+    assert f"wait for the task, or end it on pve01: {end}" in report.next
+    assert report.next_command == f"fab run.resume {report.id}"
     assert any("VM 100: a start task has been running on pve01" in line for line in report.next)
