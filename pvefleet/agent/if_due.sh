@@ -8,7 +8,7 @@
 # CHECK_INTERVAL    the default number of seconds between alert checks
 # SHUTDOWN_MARKER   the record of the last cluster shutdown
 # REQUESTED, STARTING  the states in that record for which the cluster is started
-# Functions: only_members, retry_is_due
+# Functions: only_members, retry_is_due, test_conf
 # shellcheck disable=SC1007 # "name= other=" assigns empty values.
 
 umask 077
@@ -50,7 +50,7 @@ if [ -e "$ALERT_SETTINGS" ]; then
   trap wait EXIT
 fi
 # Remove the keys of nodes that have left the cluster, but only if corosync.conf is valid.
-if [ /etc/corosync/corosync.conf -nt "$KEYS" ] && corosync -t >/dev/null 2>&1; then
+if [ /etc/corosync/corosync.conf -nt "$KEYS" ] && test_conf /etc/corosync/corosync.conf >/dev/null 2>&1; then
   only_members <"$KEYS" >"$KEYS.due" && sync "$KEYS.due" && mv "$KEYS.due" "$KEYS"
 fi
 turn=0 last=$(stat -c %Y begun 2>/dev/null) || last=0

@@ -15,6 +15,7 @@ from pvefleet.agent.alerts.shared_state import RUNTIME_DIRECTORY
 from pvefleet.engine.guard import BASE
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, REMOVE_METRICS, SETTINGS_FILE
 from pvefleet.facts.agent.black_box import FOLDER, KEY_COMMENT_PREFIX, UNIT
+from pvefleet.facts.host.health import TEST_CONF
 from pvefleet.facts.runs.last_shutdown import MARKER_FILE, StartState
 from pvefleet.node_runtime.scripts import shell_script
 
@@ -43,6 +44,7 @@ def if_due_script(program: str, keys: str) -> str:
         "if_due.sh",
         ONLY_MEMBERS,
         RETRY_IS_DUE,
+        TEST_CONF,
         PROGRAM=program,
         KEYS=keys,
         BLACK_BOX=FOLDER,

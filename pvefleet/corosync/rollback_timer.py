@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from pvefleet.cluster.quorum.totem import ConfEdit
 from pvefleet.engine.procedure import Command
+from pvefleet.facts.host.health import TEST_CONF
 from pvefleet.facts.quorum.fallback import FOLDER, UNIT, UNITS
 from pvefleet.node_runtime.revert_timer import FIRED_PATH, RECORD_FIRED
 from pvefleet.node_runtime.scripts import shell_script
@@ -34,7 +35,9 @@ _ROLLBACK_LOCAL = shell_script(__package__, "rollback_local.sh", FOLDER=FOLDER)
 _ROLLBACK = shell_script(
     __package__, "rollback.sh", LOCK_FUNCTIONS, RECORD_FIRED, _ROLLBACK_LOCAL, FOLDER=FOLDER, UNIT=UNIT, UNITS=UNITS
 )
-_STAGE = shell_script(__package__, "stage_conf.sh", FIRED_PATH, FOLDER=FOLDER, SEPARATOR=_SEPARATOR, ROLLBACK=_ROLLBACK)
+_STAGE = shell_script(
+    __package__, "stage_conf.sh", FIRED_PATH, TEST_CONF, FOLDER=FOLDER, SEPARATOR=_SEPARATOR, ROLLBACK=_ROLLBACK
+)
 _ARM = shell_script(__package__, "arm_rollback.sh", FOLDER=FOLDER, UNIT=UNIT, UNITS=UNITS)
 
 _CANCEL = f"""\

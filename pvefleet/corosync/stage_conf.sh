@@ -6,7 +6,7 @@
 # stdin      the new file, a line with SEPARATOR, and the rollback file
 # FOLDER     the directory to create or replace
 # ROLLBACK   the text of rollback.sh
-# Needs fired_path.
+# Needs fired_path and test_conf.
 
 set -eu
 umask 077
@@ -22,7 +22,7 @@ fired_path >"$staging/fired-path"
 rm -f "$(fired_path)"
 printf '#!/bin/sh\n# %s\n%s' "Restores the previous corosync.conf if a change has partitioned this cluster." \
   "$ROLLBACK" >"$staging/script"
-if corosync -t -c "$staging/new" >"$staging/output" 2>&1; then
+if test_conf "$staging/new" >"$staging/output" 2>&1; then
   echo ok >"$staging/test"
 else
   mv "$staging/output" "$staging/test"

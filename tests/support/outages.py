@@ -45,12 +45,14 @@ class _FixedClock(Environment):
 
 
 def journal(lines: Sequence[Line], shift: float = 0.0) -> str:
-    """Return the output of ``journalctl -o json -r``. The program may end in a PID, as in ``systemd[812]``."""
+    """Return the output of ``journalctl -o json -r``. A program is ``NAME``, ``NAME[PID]`` or ``NAME in UNIT``."""
     rows = []
     for when, program, message in reversed(lines):
+        program, _, unit = program.partition(" in ")
         name, _, pid = program.removesuffix("]").partition("[")
         time = str(round((END + when + shift) * 1e6))
         rows.append({"__REALTIME_TIMESTAMP": time, "SYSLOG_IDENTIFIER": name, "_PID": pid or "1", "MESSAGE": message})
+        rows[-1] |= {"_SYSTEMD_UNIT": unit} if unit else {}
     return "".join(f"{json.dumps(row)}\n" for row in rows)
 
 

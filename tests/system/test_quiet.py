@@ -127,3 +127,14 @@ def test_check_gives_no_warning_for_a_powered_off_node_whose_findings_are_waived
     assert (result.exit, warnings(result)) == (expected_exit_code(result), [])
     lab_cluster.start("pve03")
     lab_cluster.settle()
+
+
+def test_cluster_check_does_not_log_that_corosync_is_exiting(lab: Lab, operator: Operator) -> None:
+    def exits() -> int:
+        return Shell(lab).out("pve01", "journalctl -t corosync").count("Engine exiting")
+
+    before = exits()
+    operator.fab("cluster.check")
+    Shell(lab).out("pve01", "corosync -t")
+
+    assert exits() == before + 1

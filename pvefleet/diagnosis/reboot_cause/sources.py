@@ -159,6 +159,9 @@ def parse_journal(text: str, *, node: str, origin: Origin, shift: float) -> tupl
     events = []
     for entry in dict.fromkeys(reversed(journal_json.read(text))):
         program = entry.identifier or entry.unit.removesuffix(".service")
+        if program == "corosync" and entry.unit not in ("", "corosync.service"):
+            # corosync -t logs that corosync is exiting, although the service keeps running.
+            continue
         # The service manager of a user logs a shutdown of its own at every logout.
         program = "systemd --user" if program == "systemd" and entry.pid != "1" else program
         events.append(Event(round(entry.realtime / 1e6 - shift, 6), origin, (node,), program, entry.message.strip()))

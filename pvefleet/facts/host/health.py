@@ -81,7 +81,19 @@ _CONF_INVALID = 8
 _TIME = re.compile(r"(\d+\.\d+) ")
 _LINK = re.compile(r"host: (\d+) link: (\d+) is (down|up)")
 
-CONF_TEST = Source("conf-test", "corosync -t -c /etc/corosync/corosync.conf", 4)
+TEST_CONF = r"""
+test_conf() (
+  [ -f "$1" ] && [ -r "$1" ] || exec corosync -t -c "$1"
+  status=0
+  output=$({ cat "$1" && printf '\nlogging {\nto_syslog: no\n}\n'; } | corosync -t -c /dev/stdin 2>&1) || status=$?
+  # A syntax error must name the real file and line.
+  case $output in */dev/stdin*) exec corosync -t -c "$1" ;; esac
+  [ -z "$output" ] || printf '%s\n' "$output" >&2
+  exit "$status"
+)
+"""
+"""A shell function that validates a file like ``corosync -t -c``, but does not log that corosync is exiting."""
+CONF_TEST = Source("conf-test", f"{TEST_CONF}test_conf /etc/corosync/corosync.conf", 4)
 AUTHKEY = Source("authkey", "sha256sum /etc/corosync/authkey", 2, quick=True)
 COROSYNC_VERSION = Source("corosync-version", "corosync -v", 2, quick=True)
 # The nodelist names come from the local corosync.conf, which is readable without pmxcfs. If all names resolve, getent

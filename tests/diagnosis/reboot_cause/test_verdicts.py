@@ -92,6 +92,8 @@ def test_open_ssh_session_is_shown_but_not_reported_as_the_reboot_requester() ->
         ([(-70, "corosync", "  [TOTEM ] Retransmit List: 1a 1b"), NO_QUORUM, EXPIRED], "packet loss"),
         ([(-61, "corosync", "[MAIN  ] Corosync main process was not scheduled for 9 ms"), NO_QUORUM, EXPIRED], "CPU"),
         ([(-60, "corosync", "  [MAIN  ] Corosync Cluster Engine exiting normally"), EXPIRED], "corosync stopped"),
+        ([(-60, "corosync in corosync.service", "Engine exiting normally"), EXPIRED], "corosync stopped"),
+        ([(-60, "corosync in session-c4.scope", "Engine exiting normally"), EXPIRED], "logged no quorum loss"),
         ([(-50, "kernel", IO_ERROR), EXPIRED], "storage errors"),
         ([(0, "watchdog-mux", "client (PID 2) did not stop watchdog - disable watchdog updates")], "was killed"),
         ([REBOOT[0], EXPIRED], "logged no quorum loss"),
