@@ -5,11 +5,13 @@ from __future__ import annotations
 import importlib.util
 import os
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import NoReturn
 from xml.etree import ElementTree
 
 from pvefleet.cluster.report import SuiteOutcome, SuiteTest
@@ -37,9 +39,7 @@ def run_suite(names: Sequence[str]) -> tuple[SuiteTest, ...]:
     hosts = ",".join(f"fabric://{name}" for name in names)
     with tempfile.TemporaryDirectory(prefix="pvefleet-") as directory:
         results = Path(directory) / "results.xml"
-        argv = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", _SUITE]
-        argv += ["-c", os.devnull, f"--rootdir={root}", f"--confcutdir={_SUITE}"]
-        argv += [f"--hosts={hosts}", f"--junit-xml={results}"]
+        argv = [*_pytest_argv(_SUITE), f"--hosts={hosts}", f"--junit-xml={results}"]
         result = subprocess.run(
             argv, cwd=root, env=variables, capture_output=True, text=True, timeout=_SECONDS, check=False
         )
@@ -48,6 +48,21 @@ def run_suite(names: Sequence[str]) -> tuple[SuiteTest, ...]:
             reason = lines[-1] if lines else f"pytest exited with code {result.returncode}"
             raise UsageError(f"cannot run the acceptance suite: {reason}")
         return tuple(_tests(ElementTree.parse(results).getroot()))
+
+
+def run_conformance_suite(arguments: Sequence[str]) -> NoReturn:
+    """Run the conformance suite in the current directory, and exit."""
+    if not importlib.util.find_spec("testinfra"):
+        sys.exit("the suite requires pytest-testinfra. Install it with: pip install pytest-testinfra")
+    argv = [*_pytest_argv(f"{_SUITE}/conformance"), "-o", f"pythonpath={shlex.quote(str(project_root()))}"]
+    # pytest replaces this process, so that Ctrl-C leaves it the time to clean up.
+    os.execv(argv[0], [*argv, "--tb=short", "-rN", *arguments])
+
+
+def _pytest_argv(directory: str) -> list[str]:
+    root = project_root()
+    isolation = ("-c", os.devnull, f"--rootdir={root}", f"--confcutdir={root / _SUITE}", "-p", "no:cacheprovider")
+    return [sys.executable, "-m", "pytest", "-q", str(root / directory), *isolation]
 
 
 def _tests(document: ElementTree.Element) -> Iterator[SuiteTest]:

@@ -21,7 +21,9 @@ register()
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Skip collection of the suite if ``--hosts`` is not given."""
+    """Collect the conformance suite only if its directory was named, and the other tests only with ``--hosts``."""
+    if "conformance" in collection_path.parts[-2:]:
+        return None if config.getoption("change_cluster", None) is not None else True
     return None if config.getoption("hosts", None) else True
 
 

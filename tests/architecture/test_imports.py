@@ -125,6 +125,7 @@ IO_SUFFIXES = ("command", VIEW, "program", "on_node", "recording")
 IO_MODULES = frozenset(
     f"pvefleet.{name}"
     for name in (
+        "acceptance",
         "agent.alerts.mail",
         "agent.alerts.outbox",
         "agent.alerts.senders",

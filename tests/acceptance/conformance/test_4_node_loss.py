@@ -1,0 +1,50 @@
+"""The last node loses its power."""
+
+from __future__ import annotations
+
+import pytest
+
+
+def test_failover_salvage_and_failback_keep_all_data(cluster, pvefleet, power, vm) -> None:
+    first, last = cluster.first, cluster.last
+    replicated = vm.write()
+    vm.replicate(first)
+    unreplicated = vm.write()
+    power.cut()
+
+    pvefleet.confirmed_change("guest.failover", last, *power.statement)
+    assert (vm.node, vm.read()) == (first, replicated)
+
+    newest = vm.write()
+    power.restore()
+    cluster.wait_until_complete()
+    assert vm.runs_on() == [first.name]
+    pvefleet.change("guest.salvage", last)
+    pvefleet.change("guest.failback", last)
+
+    assert (vm.read(), vm.runs_on()) == (newest, [last.name])
+    assert {vm.read(dataset=volume) for volume in vm.volumes(last)} == {newest, unreplicated}
+
+
+def test_dead_node_is_removed_and_joins_again(cluster, pvefleet, power) -> None:
+    first, last = cluster.first, cluster.last
+    if "device {" in first.read("/etc/pve/corosync.conf"):
+        pytest.skip("needs a cluster without a QDevice")
+    if "\tnodes " in first.read("/etc/pve/storage.cfg"):
+        pytest.skip("needs storages without a node list")
+    links = [cluster.configured(f"ring{link}_addr") for link in range(8)]
+    power.cut()
+    try:
+        pvefleet.confirmed_change("cluster.remove", last, "--dead", *power.statement)
+        assert last.name not in cluster.configured("name")
+        assert first.succeeds("corosync-quorumtool -s")
+    finally:
+        power.restore()
+        if last.name not in cluster.configured("name"):
+            pvefleet.confirmed_change("cluster.reset", last)
+            addresses = (f"--address={last}:{number}={link[last.name]}" for number, link in enumerate(links) if link)
+            pvefleet.change("cluster.join", last, *addresses)
+
+    assert [cluster.configured(f"ring{link}_addr") for link in range(8)] == links
+    assert last.succeeds("corosync-quorumtool -s")
+    assert last.read("/etc/pve/corosync.conf") == first.read("/etc/corosync/corosync.conf")

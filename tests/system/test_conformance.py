@@ -1,0 +1,85 @@
+"""Run the conformance suite on the lab, and test its guards and its cleanup."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lab.client import Lab
+from lab.launch import free_block
+from tests.support.labs import run_on_all_nodes, stop_shared_labs
+from tests.system.conftest import FIRST_BLOCK, ROOT
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+
+_STATE = """\
+zfs list -H -t all -o name; find /etc/pve /var/lib/vz -name '*9991*'; ls /run/watchdog-mux.active
+cd /etc/pve; cat replication.cfg ha/*.cfg | grep .; grep _addr corosync.conf | sort; nft list tables
+"""
+
+
+@pytest.fixture
+def empty_lab(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Lab]:
+    stop_shared_labs()
+    release, block = getattr(request, "param", "9.2"), free_block(FIRST_BLOCK)
+    lab = Lab.up(tmp_path / "lab", guests=0, ha=False, pve=release, block=block, haste=2.5, tied=True)
+    yield lab
+    lab.down()
+
+
+def state_of(lab: Lab) -> list[bytes]:
+    return [output for _, output, _ in run_on_all_nodes(lab, "sh", "-c", _STATE)]
+
+
+def run_suite(lab: Lab, *options: str, exit_code: int = 0) -> str:
+    """Return the suite's table, or its whole output if there is no table."""
+    argv = [sys.executable, "-m", "pvefleet.acceptance", *options]
+    environment = {**os.environ, "PVEFLEET_HOSTS": str(lab.hosts_toml)}
+    result = subprocess.run(argv, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode == exit_code, result.stdout + result.stderr
+    return result.stdout.rpartition("without names or addresses")[2]
+
+
+@pytest.mark.parametrize(
+    ("empty_lab", "part"),
+    [("9.2", "2_cluster"), ("9.2", "3_guests"), ("9.2", "4_node_loss"), ("8", "ha_follows")],
+    indirect=["empty_lab"],
+)
+def test_the_suite_passes_and_removes_what_it_has_made(empty_lab: Lab, part: str) -> None:
+    before = state_of(empty_lab)
+
+    table = run_suite(empty_lab, "--change-cluster=lab", "--lose-node", "-k", part)
+
+    assert "skipped" not in table
+    assert state_of(empty_lab) == before
+
+
+def test_the_suite_only_reads_by_default_and_refuses_to_change_a_cluster_with_guests(lab: Lab, operator) -> None:
+    before = state_of(lab), operator.runs()
+
+    table = run_suite(lab, "--lose-node")
+
+    assert table.count("  passed") == 3
+    assert not re.search(r"pve0|\blab\b|\.77\.", table)
+    assert "is not prod" in run_suite(lab, "--change-cluster=prod", exit_code=3)
+    assert "did not create" in run_suite(lab, "--change-cluster=lab", "-k", "rollback", exit_code=3)
+    assert (state_of(lab), operator.runs()) == before
+
+
+def test_the_suite_cleans_up_after_a_failure_and_after_a_killed_suite(empty_lab: Lab) -> None:
+    assert empty_lab.exec("pve01", ["zfs", "create", "-V", "4M", "rpool/data/vm-999100-disk-0"])[0] == 0
+    before = state_of(empty_lab)
+    leftover = "qm create 999107 --name pvefleet-acceptance --virtio0 local-zfs:1 --start 1"
+    assert empty_lab.exec("pve02", leftover.split())[0] == 0
+    options = ("--change-cluster=lab", "-k", "failover", "--power-off=false", "--power-on=true")
+
+    assert "needs --lose-node" in run_suite(empty_lab, *options)
+    assert "keep all data  FAILED\n" in run_suite(empty_lab, *options, "--lose-node", exit_code=1)
+
+    assert state_of(empty_lab) == before
