@@ -31,7 +31,7 @@ from pvefleet.membership.join_checks import JOIN_TASK
 from pvefleet.membership.removal import guests_owned_by
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
-from pvefleet.membership.separated_guests import release_steps
+from pvefleet.membership.separated_guests import guest_confs, release_steps
 from pvefleet.node_runtime.revert_timer import ARM_RUN_TIMER
 from pvefleet.node_runtime.scripts import shell_script
 
@@ -80,7 +80,7 @@ class ResetPremise:
         deletable_guests: other nodes' guests whose configuration may be deleted from the node, because the cluster has
             it too.
         isolated: true if the reset runs on the node's console and no other node can be notified.
-        departed_guests: the guests that the cluster still assigns to a node that was separated by hand.
+        departed_guests: the guests that the cluster still assigns to the node, and that the node keeps.
     """
 
     storages: tuple[str, ...]
@@ -149,14 +149,16 @@ class ResetNode(Procedure[ResetPremise]):
         if in_nodelist and not cut_off:
             # No shutdown is needed: once it is standalone, the node can no longer act as a member.
             removal_premise = replace(RemoveNode((self.node,)).premise(facts), is_member=False)
-        is_separated = self.node in separated_nodes(facts)
-        departed = guests_owned_by(facts, facts.node(self.node).pve_name) if is_separated else ()
+        assigned = guests_owned_by(facts, facts.node(self.node).pve_name) if removal_premise else ()
+        # A reinstalled node has none of these guests, so they do not leave with the node.
+        kept = {vmid for vmid, _ in guest_confs(facts.node(self.node))}
+        keeps_guests = self.node in separated_nodes(facts) or all(vmid in kept for vmid, _ in assigned)
         return ResetPremise(
             reset_checks.shared_storages(facts, self.node),
             removal_premise,
             reset_checks.deletable_guests(facts, self.node, self.accepted),
             isolated=in_nodelist and cut_off,
-            departed_guests=tuple(sorted(vmid for vmid, _ in departed)),
+            departed_guests=tuple(sorted(vmid for vmid, _ in assigned)) if keeps_guests else (),
         )
 
     def impact(self, premise: ResetPremise, facts: ClusterFacts) -> tuple[str, ...]:

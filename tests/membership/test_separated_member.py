@@ -103,3 +103,18 @@ def test_advised_reset_removes_a_separated_member_that_keeps_its_guests(
     assert getattr(operator.last, "state", None) is RunState.DONE, "\n".join(operator.transcript)
     assert "name: pve02" not in world.shared_conf("pve01")
     assert sorted(vmid for _, _, vmid in world.own["pve02"].confs) == [101, 104]
+
+
+@pytest.mark.slow
+def test_reset_of_an_offline_member_with_guests_completes_its_plan(tmp_path: Path, monkeypatch) -> None:
+    world = with_guests_on_pve02(3)
+    world["pve02"].vms = dict.fromkeys(world["pve02"].vms, "stopped")
+    stage = Stage(tmp_path, world, logins=(("pve02", ""),))
+    stage.run("pve02", "systemctl stop corosync")
+    operator = StageOperator(stage, monkeypatch)
+
+    operator.type(operator.type(BOTH_ENDS[1]))
+
+    assert getattr(operator.last, "state", None) is RunState.DONE, "\n".join(operator.transcript)
+    assert "name: pve02" not in world.shared_conf("pve01")
+    assert any("Do not start or destroy" in line for line in operator.last.next)
