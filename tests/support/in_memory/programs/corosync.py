@@ -32,6 +32,9 @@ def conf_version(text: str) -> int:
 def corosync(call: Call) -> str | None:
     if call.argv[1] != "-t":
         return None
+    if call.argv[-1] == "/dev/stdin":
+        conf_version(call.read_stdin())
+        return ""
     has_file = "-c" in call.argv
     path = Path(call.stage.shell.localize(call.name, call.argv[-1]))
     conf_version(path.read_text() if has_file else call.world.local_conf(call.name))
