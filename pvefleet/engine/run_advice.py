@@ -61,7 +61,8 @@ def run_advice(
 ) -> tuple[Fix, str]:
     """Return the advice of a run and its next command. *causes* and *leftovers* come first, *closing* last."""
     steps = (*from_steps, *procedure.advice(outcome))
-    can_repeat = bool(causes) or (outcome.failed and bool(outcome.stuck) and not outcome.applied)
+    is_unfinished = outcome.failed and bool(outcome.stuck) and not outcome.applied
+    can_repeat = bool(causes) or (is_unfinished and not any(step.is_suggestion for step in steps))
     if can_repeat and not outcome.is_open:
         steps += () if causes else (pvefleet_step("Check the current state", procedure.traits.status_command),)
         condition = "After that repair" if causes else "If the error above was temporary or has been corrected"

@@ -8,8 +8,9 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.verdict import is_blocked
-from pvefleet.core.advice import NextStep
+from pvefleet.core.advice import NextStep, suggest
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -119,7 +120,12 @@ class ApplySnapshots(Procedure[Premise]):
         )
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
-        return create.undo_advice(outcome.premise.taken, outcome)
+        yield from create.undo_advice(outcome.premise.taken, outcome)
+        # A retry of the whole run would take a second snapshot.
+        for step in outcome.stuck[:1] if outcome.failed else ():
+            match step.split("/"):
+                case ["delete", vmid, name]:
+                    yield suggest(f"{PROGRAM} snapshot.delete {vmid} {name}")
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest: first the new snapshot, then the deletions."""
