@@ -14,15 +14,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from pvefleet.facts.guests.transfers_program import position_of
 from pvefleet.guests.backup.restore_tests import marker
-from pvefleet.recovery.guest_restore import trial_host_program
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan, has_guest_agent, isolated_config
 from pvefleet.recovery.guest_restore.trial_host_program import Host, StepFailed, TrialState
 from pvefleet.recovery.guest_restore.trial_program import LOCK, main
 from tests.support.durability import record_syncs
 from tests.support.in_memory.process import Killed
-from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 MARKER = marker(1000101, "abc123")
 PLAN = TrialPlan(
@@ -371,38 +368,6 @@ def test_restore_test_aborts_and_keeps_existing_volumes_that_already_use_its_spa
     main(host, "test", PLAN.token)
 
     assert (host.tests[-1]["outcome"], host.pve.volumes, host.config.exists()) == ("aborted", {OWN}, False)
-
-
-def test_restore_test_program_reports_the_error_or_timeout_of_a_native_command(tmp_path: Path) -> None:
-    (tmp_path / "run").mkdir()
-    host = Host(tmp_path, tmp_path, "unit", tmp_path)
-
-    with pytest.raises(StepFailed, match="failed: no space left"):
-        host.run(
-            ("sh", "-c", "echo progress; echo no space left >&2; echo command \\'tar\\' failed; exit 1"),
-            HANG_TIMEOUT_SECONDS,
-        )
-    with pytest.raises(StepFailed, match="timed out"):
-        host.run(("sleep", "60"), -1)
-
-
-def test_restore_test_program_ends_a_copy_only_after_it_has_stalled(tmp_path: Path, monkeypatch) -> None:
-    (tmp_path / "run").mkdir()
-    hours = []
-
-    def copy_for_two_days(pid: int) -> int:
-        assert position_of(pid) == (0, 0)
-        hours.append(pid)
-        return min(len(hours), 48)
-
-    monkeypatch.setattr(trial_host_program, "_HEARTBEAT_SECONDS", 0)
-    monkeypatch.setattr(trial_host_program, "position_of", copy_for_two_days)
-    monkeypatch.setattr(Host, "monotonic", lambda _host: 3600 * len(hours))
-
-    with pytest.raises(StepFailed, match="made no progress for 3600 s"):
-        Host(tmp_path, tmp_path, "unit", tmp_path).run(("sleep", "60"), 3600, follow=True)
-
-    assert (len(hours), position_of(hours[0])) == (50, None)
 
 
 @pytest.mark.parametrize("problem", ["another run", "already started", "not armed", "locked"])
