@@ -51,7 +51,7 @@ class CommandLine:
         """Kill a change as soon as the condition holds, and return the ID of its open run."""
         with subprocess.Popen(**self._call(*arguments, "--yes")) as process:
             try:
-                wait_until(lambda: when() or process.poll() is not None, "the change has begun")
+                wait_until(lambda: when() or process.poll() is not None, "the change has started")
                 assert process.poll() is None, f"{arguments[0]} has ended before the kill"
             finally:
                 process.kill()
