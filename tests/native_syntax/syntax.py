@@ -9,7 +9,7 @@ from pathlib import Path
 
 RELEASES = {"8.4": "8.4.0", "9.0": "9.0.3", "9.1": "9.1.1", "9.2": "9.2.11"}
 """The version of pve-manager that represents each release of the table."""
-_TABLE = Path(__file__).parents[1] / "fixtures/native-syntax/commands.txt"
+_TABLE = Path(__file__).parents[1] / "fixtures/verdicts/syntax/commands.txt"
 _PROGRAMS = "ha-manager|pct|pveceph|pvecm|pvenode|pvesh|pvesm|pvesr|pveum|qm|qmrestore|vzdump"
 _CALL = re.compile(rf"(?<![\w./@=-])(?=((?:{_PROGRAMS}) (?:\$\([^()]*\)|[^;|&()`\n])*))")
 _HAS_SUBCOMMAND = re.compile(r"qmrestore |vzdump |\S+ (?!qemu-server |lxc |crm-command \$)[a-z][\w-]*( |$)")
