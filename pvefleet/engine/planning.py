@@ -18,13 +18,14 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import lease_storage, split_brain
-from pvefleet.engine.acceptance import Accept, RiskAssessment, assess_risks, require_valid_accepts
+from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import Reads
+from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 from pvefleet.findings.quorum import SPLIT_BRAIN
@@ -33,6 +34,7 @@ _RETRY_TIMEOUT = 4.0
 """Seconds for which planning retries a transient refusal. A link that missed one ping has recovered by then."""
 _RETRY_DELAY = 0.5
 _UNREAD = (REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD)
+_UNREAD_OR_FAILED = (*SLOW_SOURCE_CODES, MIGRATION_FACTS_UNREAD)
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,8 +147,9 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     # A source that timed out once may answer on the next poll, and an import may only seem stale because its
     # replication began or ended during the poll.
     transient = any(finding.code in {*_UNREAD, IMPORT_PENDING.code} for finding in risks.blocking)
-    if refusals and premise is None and not risks.blocking:
-        transient = any(seen.kind is ProblemKind.TIMED_OUT for node in facts.nodes for seen in observations_in(node))
+    lacks_premise = refusals and premise is None and not risks.blocking
+    if lacks_premise or any(finding.code in _UNREAD_OR_FAILED for finding in risks.blocking):
+        transient |= any(seen.kind is ProblemKind.TIMED_OUT for node in facts.nodes for seen in observations_in(node))
     if not refusals:
         blocked = _blocked_first_steps(lanes, facts)
         # If the lanes are independent, a lane that cannot start does not block the others.

@@ -10,7 +10,9 @@ from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning
 from pvefleet.engine.poller import Poller
+from pvefleet.maintenance.drain_node import Drain
 from tests.support.certificate_stage import make_certificate_stage
+from tests.support.drain_stage import make_drain_stage
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 
@@ -60,3 +62,21 @@ def test_planning_polls_again_if_a_timeout_has_prevented_the_premise(tmp_path: P
     refusals = planning.plan_with_retry(procedure, first, (), poller).report.refusals
 
     assert refusals == (() if recovers else ("the certificates of pve01 could not be read: openssl x509 timed out",))
+
+
+@pytest.mark.parametrize("source", ["room-machinery", "room-storages"])
+@pytest.mark.parametrize(("exit_code", "is_refused"), [(124, False), (1, True)])
+def test_planning_polls_a_target_again_after_a_timeout(
+    tmp_path: Path, source: str, exit_code: int, is_refused: bool
+) -> None:
+    stage, procedure = make_drain_stage(tmp_path / "stage"), Drain("pve02")
+    poller, targets = Poller(stage.process("one").run_context()), (stage.world["pve01"], stage.world["pve03"])
+    answers = [dict(node.overrides) for node in targets]
+    for node in targets:
+        node.overrides[source] = (exit_code, "", "")
+    first = poller.poll(procedure.reads)
+    for node, overrides in zip(targets, answers, strict=True):
+        node.overrides = overrides
+
+    assert any("FOV-W-0026" in refusal for refusal in planning.plan(procedure, first, ()).report.refusals)
+    assert bool(planning.plan_with_retry(procedure, first, (), poller).report.refusals) is is_refused
