@@ -88,6 +88,16 @@ def rollback_obstacles(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapsho
     """Yield why a rollback to *snapshot* would fail, apart from newer snapshots and missing data."""
     if storages := node_storages(facts, guest.node):
         yield from filter(None, (_storage_obstacle(guest, storages, *disk) for disk in _volumes(snapshot.options)))
+    # qm rolls the disks back, and then fails to list a newer host device as unused. The VM stays stopped and locked.
+    saved = {volume for _, volume in _volumes(snapshot.options)}
+    for key, volume in _volumes(guest.conf.options if guest.conf and guest.type != "lxc" else ()):
+        if volume.startswith("/") and volume not in saved:
+            fix = (
+                manual_step(f"Note the options of {key}, so that you can attach the device again after the rollback"),
+                native_step(f"Detach {key}", f"qm set {guest.vmid} --delete {key}", node=guest.node),
+            )
+            why = f"{key} is the host path {volume}, which was attached after the snapshot"
+            yield Obstacle(why, Need.HOST_PATH, (key,), fix)
 
 
 def name_conflicts_on_disk(facts: ClusterFacts, guests: Iterable[Guest], name: str) -> Mapping[int, str]:
