@@ -51,6 +51,7 @@ _HELP = {
     "ceph": "Run real Ceph on the nodes. The first start downloads about 100 MB.",
     "osds": "The number of OSDs on each node with --ceph: 1 (the default) or 2.",
     "zfs": "Run real OpenZFS in a small VM on each node. The first start compiles it, which takes 5 to 15 minutes.",
+    "systemd": "Boot real systemd and journald on each node. This requires root and cgroup v2.",
     "token": "The corosync token timeout in ms; default: 3000, or more with over 24 nodes.",
     "block": "The address block: node N is at 127.BLOCK.1.N:2222 on link 0, and in the next block on link 1.",
     "state": "The lab's directory.",
@@ -106,11 +107,12 @@ def up(
     ceph: bool = False,
     osds: str = "",
     zfs: bool = False,
+    systemd: bool = False,
 ) -> None:
     """Start a lab cluster on this workstation.
 
-    sshd and corosync are real; the Proxmox VE commands are emulated. Does not
-    require root.
+    sshd and corosync are real; the Proxmox VE commands are emulated. Only
+    --systemd requires root.
     """
     if osds and (not ceph or osds not in ("1", "2")):
         raise LabError("--osds must be 1 or 2, and requires --ceph")
@@ -130,6 +132,7 @@ def up(
         ha=ha,
         ceph=int(osds or ceph),
         zfs=zfs,
+        systemd=systemd,
         report=report,
     )
     report(f"ready: {lab.names[0]} to {lab.names[-1]}, inventory {state}/hosts.toml")
@@ -151,6 +154,7 @@ def status(_c: Context, state: str = DEFAULT_STATE) -> None:
     spec = lab.spec
     shape = "no cluster" if spec.blank else "one cluster with Ceph" if spec.ceph else "one cluster"
     shape += ", real ZFS" if spec.zfs else ""
+    shape += ", real systemd" if spec.systemd else ""
     print(f"{spec.nodes} nodes, {shape}, Proxmox VE {spec.pve} emulated, pid {lab_status['pid']}")
     print(f"inventory {state}/hosts.toml")
     width = max(map(len, lab.names))

@@ -15,7 +15,7 @@ from io import FileIO
 from pathlib import Path
 from typing import Any
 
-from lab import host, processes, rootfs
+from lab import cgroups, host, processes, rootfs
 from lab.control import Client
 from lab.errors import LabError
 from lab.launch import Listeners, Sandbox, launch, open_listeners
@@ -70,6 +70,7 @@ class Lab:
         haste: float = 1.0,
         ceph: int = 0,
         zfs: bool = False,
+        systemd: bool = False,
         tied: bool = False,
         report: Callable[[str], None] = lambda _line: None,
     ) -> Lab:
@@ -90,13 +91,16 @@ class Lab:
             haste: the factor by which HA rounds and scheduler passes run more often than *scale* implies.
             ceph: the number of OSDs on each node; 0 for a lab without Ceph.
             zfs: run real OpenZFS in a storage VM on each node.
+            systemd: boot real systemd and journald on each node. This requires root.
             tied: stop the lab when this process exits, even if the process is killed.
             report: receives one progress line for each step.
 
         Raises:
             LabError: a prerequisite is missing, a lab is already running in the directory, or the lab failed to start.
         """
-        spec = LabSpec(nodes, pve, blank, guests, token, block, prefix, scale, ha, haste, ceph=ceph, zfs=zfs)
+        spec = LabSpec(
+            nodes, pve, blank, guests, token, block, prefix, scale, ha, haste, ceph=ceph, zfs=zfs, systemd=systemd
+        )
         return cls.of(spec, state_dir, tied=tied, report=report)
 
     @classmethod
@@ -105,8 +109,12 @@ class Lab:
     ) -> Lab:
         """Start a lab from *spec*. The other arguments are those of :meth:`up`."""
         host.check()
+        if spec.systemd:
+            cgroups.own_group()
         image = zfs_image.ensure(rootfs.cache_dir(), report) if spec.zfs else None
-        base = rootfs.ensure(spec.suite, rootfs.cache_dir(), report, ceph=bool(spec.ceph), zfs=spec.zfs)
+        base = rootfs.ensure(
+            spec.suite, rootfs.cache_dir(), report, ceph=bool(spec.ceph), zfs=spec.zfs, systemd=spec.systemd
+        )
         state = StateDir(Path(state_dir).absolute())
         lock = state.claim()
         listeners: Listeners = []

@@ -39,7 +39,8 @@ def _node_report(machine: Machine) -> list[str]:
 
 def _corosync_status(machine: Machine) -> str:
     script = (
-        "systemctl show -p ActiveState,SubState,MainPID,Result corosync; corosync-quorumtool -s; corosync-cfgtool -n"
+        "systemctl show -p ActiveState,SubState,MainPID,Result corosync; corosync-quorumtool -s; corosync-cfgtool -n;"
+        "[ ! -S /run/systemd/private ] || { systemctl list-jobs; journalctl -n 40; }"
     )
     try:
         result = machine.run(["sh", "-c", script], timeout=20)

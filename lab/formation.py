@@ -8,6 +8,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from lab import host, state
@@ -176,7 +177,7 @@ def wait_for_startall(site: Site, limit: float) -> None:
     Raises:
         LabError: the wait timed out.
     """
-    _wait_for_nodes(site, _check_startall, limit)
+    _wait_for_nodes(site, partial(_check_startall, systemd=site.spec.systemd), limit)
 
 
 def _wait_for_nodes(site: Site, check: Callable[[Machine], str], limit: float) -> None:
@@ -196,9 +197,10 @@ def _node_problem(machine: Machine, check: Callable[[Machine], str]) -> str:
         return f"does not respond: {error}"
 
 
-def _check_startall(machine: Machine) -> str:
-    # A unit has no state file before its first start.
-    result = machine.run(["grep", "-qxE", "inactive|failed", str(UNIT_STATES / "pve-guests.service")], timeout=30)
+def _check_startall(machine: Machine, *, systemd: bool) -> str:
+    # In the emulation, a unit has no state file before its first start.
+    has_exited = ["grep", "-qxE", "inactive|failed", str(UNIT_STATES / "pve-guests.service")]
+    result = machine.run(["systemctl", "is-active", "pve-guests"] if systemd else has_exited, timeout=30)
     return "has not finished pve-guests.service" if result.returncode else ""
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from lab import host
+from lab import cgroups, host
 from lab.errors import LabError
 from lab.spec import BMC_PORT, LINKS, MAX_BLOCK, OUTSIDE_PORT, LabSpec
 from lab.state import StateDir
@@ -129,7 +129,10 @@ def launch(
     namespaces = ["--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc"]
     argv = [host.tool("unshare", "util-linux"), *host.user_namespace(), *namespaces, "--"]
     path = f"{os.environ.get('PATH', '')}:{host.SEARCH_PATH}"
-    with state_dir.log.open("wb") as log:
+    lifeline, lifeline_end = os.pipe()
+    with state_dir.log.open("wb") as log, os.fdopen(lifeline), os.fdopen(lifeline_end, "w"):
+        if spec.systemd:
+            config["cgroup"] = str(cgroups.create(lifeline, lock))
         process = subprocess.Popen(
             [*argv, sys.executable, "-m", "lab.sandbox", json.dumps(config)],
             stdin=subprocess.DEVNULL,
@@ -137,7 +140,7 @@ def launch(
             stderr=log,
             env={"PATH": path, "PYTHONPATH": str(_TREE), "LANG": "C.UTF-8"},
             cwd=_TREE,
-            pass_fds=[lock, report_end, owner_end, *(listener.fileno() for _, _, listener in listeners)],
+            pass_fds=[lock, lifeline_end, report_end, owner_end, *(listener.fileno() for _, _, listener in listeners)],
             start_new_session=True,
         )
     os.close(report_end)

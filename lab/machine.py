@@ -11,7 +11,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from lab import host, mounts, processes
+from lab import cgroups, host, mounts, processes, systemd_boot
 from lab.errors import LabError, TimedOut
 from lab.node import ENVIRONMENT
 from lab.program import LAB_PROGRAM
@@ -38,11 +38,14 @@ class Machine:
         boots: the number of times that the node has been started.
     """
 
-    def __init__(self, spec: NodeSpec, *, last_id: int, switch: Switch) -> None:
+    def __init__(self, spec: NodeSpec, *, last_id: int, switch: Switch, cgroup: Path | None = None) -> None:
+        """With the lab's *cgroup*, the node boots real systemd."""
         self.spec = spec
         self.boots = 0
         self._last_id = last_id
         self._switch = switch
+        self._lab_cgroup = cgroup
+        self._boot_cgroup: Path | None = None
         self._shell: subprocess.Popen[bytes] | None = None
         self._init: int | None = None
         self._frozen = False
@@ -122,6 +125,10 @@ class Machine:
                 raise LabError(f"{self.spec.name} is already {self.state}")
             namespaces = ["--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]
             argv = [sys.executable, "-S", "-m", "lab.node", self.spec.name, str(self.spec.id), str(self._last_id)]
+            if self._lab_cgroup:
+                self._boot_cgroup = self._lab_cgroup / f"{self.spec.name}-{self.boots}"
+                namespaces += systemd_boot.time_namespace()
+                argv.append(str(self._boot_cgroup))
             launcher = subprocess.Popen(
                 [host.tool("unshare", "util-linux"), *namespaces, "--", *argv],
                 stdin=subprocess.PIPE,
@@ -189,8 +196,8 @@ class Machine:
 
     @property
     def asks_for_reboot(self) -> bool:
-        """Whether the node's PID 1 has exited to request a reboot."""
-        return self._shell is not None and self._shell.poll() == REBOOT_STATUS
+        """Whether the node's PID 1 has exited to request a reboot. The kernel reports reboot(2) as SIGHUP."""
+        return self._shell is not None and self._shell.poll() in (REBOOT_STATUS, -signal.SIGHUP)
 
     @property
     def restarts(self) -> bool:
@@ -291,7 +298,9 @@ class Machine:
         if self.state == "frozen":
             raise LabError(f"{self.spec.name} is frozen. Resume it: {LAB_PROGRAM} lab.thaw {self.spec.name}")
         nsenter = [host.tool("nsenter", "util-linux"), "--target", str(self.init)]
-        # Skip two namespaces: entering the cgroup namespace requires root, and the user namespace is already shared.
+        if self._boot_cgroup:
+            nsenter = cgroups.in_group(self._boot_cgroup / "init.scope", [*nsenter, "--cgroup", "--time"])
+        # The user namespace is already shared.
         return [*nsenter, "--mount", "--uts", "--ipc", "--net", "--pid", "--root", "--wd", "--", *argv]
 
     def run(self, argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:

@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
-MS_BIND, MS_REC, MS_PRIVATE = 4096, 16384, 1 << 18
+MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = 32, 4096, 16384, 1 << 18
 MNT_DETACH = 2
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -43,6 +43,13 @@ def bind(source: Path | str, target: Path | str) -> None:
     """
     result = _libc.mount(os.fsencode(source), os.fsencode(target), None, ctypes.c_ulong(MS_BIND | MS_REC), None)
     _raise_on_error(result, f"bind {source} to {target}")
+
+
+def make_read_only(path: Path) -> None:
+    """Make a file or directory read-only in this mount namespace. The mounts below it stay as they are."""
+    bind(path, path)
+    flags = ctypes.c_ulong(MS_REMOUNT | MS_BIND | MS_RDONLY)
+    _raise_on_error(_libc.mount(None, os.fsencode(path), None, flags, None), f"make {path} read-only")
 
 
 def make_private() -> None:

@@ -3,6 +3,7 @@
 ``lab.machine`` starts it as ``unshare … python -m lab.node NAME ID LAST_ID`` in the sandbox's working directory, with
 the node's disk mounted at ``NAME/root``. The process prints ``ready`` when its namespaces exist. It then waits for a
 line on standard input, which signals that its links are connected, and prints ``booting`` before it executes init.
+A fourth argument is the control group in which real systemd boots.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from lab import load, mounts, network
+from lab import load, mounts, network, systemd_boot
 
 INIT = ("/usr/bin/python3", "/usr/lib/pvelab/main.py", "init")
 ENVIRONMENT = {
@@ -41,6 +42,10 @@ def main() -> None:
     print("ready", flush=True)
     if not sys.stdin.readline():
         raise SystemExit("the lab has stopped")
+    group = Path(sys.argv[4]) if sys.argv[4:] else None
+    if group:
+        (group / "init.scope").mkdir(parents=True)
+        (group / "cgroup.procs").write_text("0")
     root = Path(name, "root").absolute()
     socket.sethostname((root / "etc/hostname").read_text().strip())
     mounts.make_private()
@@ -48,9 +53,10 @@ def main() -> None:
     _mount_shared(root)
     mounts.pivot_into(root)
     subprocess.run(["ip", "-batch", "-"], input=network.node_batch(node_id, last_id), text=True, check=True)
+    init = systemd_boot.prepare() if group else INIT
     print("booting", flush=True)
     _use_console()
-    os.execve(INIT[0], INIT, ENVIRONMENT)
+    os.execve(init[0], init, ENVIRONMENT)
 
 
 def _mount_all(root: Path) -> None:

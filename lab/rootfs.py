@@ -36,6 +36,7 @@ CEPH_PACKAGES = ("ceph-mon", "ceph-mgr", "ceph-osd")
 """Only a lab with Ceph has these, in a root file system of its own. Other labs never download them."""
 ZFS_PACKAGES = ("qemu-system-x86",)
 """The packages that a node needs to run its storage VM."""
+SYSTEMD_PACKAGES = ("dbus", "libpam-systemd")
 OPTIONS = (
     "--variant=minbase",
     "--format=tar",
@@ -55,14 +56,16 @@ def cache_dir() -> Path:
     return Path(configured) if configured else Path.home() / ".cache" / "pvefleet-lab"
 
 
-def packages(suite: str, *, ceph: bool = False, zfs: bool = False) -> tuple[str, ...]:
+def packages(suite: str, *, ceph: bool = False, zfs: bool = False, systemd: bool = False) -> tuple[str, ...]:
     """Return the packages that are installed in addition to Debian's minimal base system."""
-    return (*PACKAGES, FUSE_LIBRARY[suite], *(CEPH_PACKAGES if ceph else ()), *(ZFS_PACKAGES if zfs else ()))
+    return (*PACKAGES, FUSE_LIBRARY[suite], *CEPH_PACKAGES * ceph, *ZFS_PACKAGES * zfs, *SYSTEMD_PACKAGES * systemd)
 
 
-def location(suite: str, cache: Path, *, ceph: bool = False, zfs: bool = False) -> Path:
+def location(suite: str, cache: Path, *, ceph: bool = False, zfs: bool = False, systemd: bool = False) -> Path:
     """Return the directory of a root file system. Its name depends on the package list and on the owner."""
-    recipe = "\n".join([*packages(suite, ceph=ceph, zfs=zfs), *OPTIONS, *EXCLUDED_PATHS, platform.machine()])
+    recipe = "\n".join(
+        [*packages(suite, ceph=ceph, zfs=zfs, systemd=systemd), *OPTIONS, *EXCLUDED_PATHS, platform.machine()]
+    )
     owner = "root" if host.is_root() else f"user{os.geteuid()}"
     return cache / f"{suite}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}-{owner}"
 
@@ -74,6 +77,7 @@ def ensure(
     *,
     ceph: bool = False,
     zfs: bool = False,
+    systemd: bool = False,
 ) -> Path:
     """Return the directory of the root file system, and build it first if it is not in the cache.
 
@@ -83,18 +87,25 @@ def ensure(
         report: receives a line when a build begins.
         ceph: include Ceph's daemons.
         zfs: include QEMU for the storage VM.
+        systemd: include D-Bus and login sessions for real systemd.
 
     Raises:
         LabError: mmdebstrap is missing or failed.
     """
-    entry = location(suite, cache, ceph=ceph, zfs=zfs)
+    entry = location(suite, cache, ceph=ceph, zfs=zfs, systemd=systemd)
 
     def build(target: Path, scratch: Path, lock: int) -> None:
         mmdebstrap = host.tool("mmdebstrap", "mmdebstrap")
         extra, seconds = (" with Ceph", 120) if ceph else (" with QEMU", 60) if zfs else ("", 30)
         report(f"building the root file system (Debian {suite}{extra}); first start only, about {seconds} s")
         _build(
-            mmdebstrap, suite, packages(suite, ceph=ceph, zfs=zfs), target, scratch, lock, cache / f"{entry.name}.log"
+            mmdebstrap,
+            suite,
+            packages(suite, ceph=ceph, zfs=zfs, systemd=systemd),
+            target,
+            scratch,
+            lock,
+            cache / f"{entry.name}.log",
         )
 
     return cached(entry, build)

@@ -1,8 +1,8 @@
 """The lab's sandbox process, which runs in new namespaces, builds the lab and serves requests until it stops.
 
 ``lab.launch`` starts it as ``unshare … python -m lab.sandbox CONFIG``. CONFIG is a JSON object with ``spec``, the
-directories ``rootfs``, ``image`` and ``state``, the pipe descriptors ``report`` and ``owner``, and ``listeners``. Each
-listener is a node name, a link and a descriptor; the link is ``lab.launch.BMC`` for the node's BMC.
+directories ``rootfs``, ``image``, ``cgroup`` and ``state``, the pipe descriptors ``report`` and ``owner``, and
+``listeners``. Each listener is a node name, a link and a descriptor; the link is ``lab.launch.BMC`` for the node's BMC.
 
 The process writes JSON lines to ``report``: ``{"progress": …}``, then ``{"ready": true}`` or ``{"error": …}``. It exits
 when ``owner`` reaches end of file, unless it has read a byte from it first, which detaches the lab.
@@ -117,11 +117,11 @@ def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: 
     listeners = [(node, link, socket.socket(fileno=descriptor)) for node, link, descriptor in config["listeners"]]
     routes = [Route(node, link, addresses[node, link], listener) for node, link, listener in listeners if link != BMC]
     forwarder = Forwarder(routes)
-    site = Site(spec, rootfs=rootfs, forwarder=forwarder)
+    site = Site(spec, rootfs=rootfs, forwarder=forwarder, cgroup=Path(config["cgroup"]) if spec.systemd else None)
     site.build()
     site.add_bmcs({node: listener for node, link, listener in listeners if link == BMC}, state_dir)
     public_key = formation.make_identity(next(iter(site.machines.values())), state_dir)
-    formation.install(site, install_node, public_key, state_dir)
+    formation.install(site, partial(install_node, systemd=spec.systemd), public_key, state_dir)
     if spec.zfs:
         site.on_all(partial(_add_storage_vm, image=config["image"]))
     if not spec.blank:

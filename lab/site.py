@@ -36,7 +36,7 @@ class Site:
     _bmcs: bmc.BmcService
     bmc_fingerprint: str
 
-    def __init__(self, spec: LabSpec, *, rootfs: Path, forwarder: Forwarder) -> None:
+    def __init__(self, spec: LabSpec, *, rootfs: Path, forwarder: Forwarder, cgroup: Path | None = None) -> None:
         self.spec = spec
         self._switch = Switch(rootfs)
         self._forwarder = forwarder
@@ -44,7 +44,9 @@ class Site:
         self._groups: tuple[tuple[str, ...], ...] = ()
         self.changing = threading.RLock()
         self.qnetd: Machine | None = None
-        self.machines = {node.name: Machine(node, last_id=spec.nodes, switch=self._switch) for node in spec.members}
+        self.machines = {
+            node.name: Machine(node, last_id=spec.nodes, switch=self._switch, cgroup=cgroup) for node in spec.members
+        }
 
     def build(self) -> None:
         """Create the switch and every node's disk."""

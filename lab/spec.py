@@ -86,6 +86,7 @@ class LabSpec:
         links: the number of corosync links, 1 or 2.
         ceph: the number of OSDs on each node; 0 for a lab without Ceph.
         zfs: each node runs real OpenZFS in a storage VM.
+        systemd: each node boots real systemd and journald.
     """
 
     nodes: int = 3
@@ -103,6 +104,7 @@ class LabSpec:
     links: int = len(LINKS)
     ceph: int = 0
     zfs: bool = False
+    systemd: bool = False
 
     def __post_init__(self) -> None:
         """Validate the settings before anything is started.
@@ -137,8 +139,9 @@ class LabSpec:
             raise LabError(f"a lab has at most {MAX_OSDS} OSDs on each node, not {self.ceph}")
         if self.ceph and self.blank:
             raise LabError("Ceph needs a cluster, so a blank lab cannot have it")
-        if self.zfs and self.nodes > MAX_SMALL_LAB_NODES:
-            raise LabError(f"a lab with real ZFS has at most {MAX_SMALL_LAB_NODES} nodes, not {self.nodes}")
+        if (self.zfs or self.systemd) and self.nodes > MAX_SMALL_LAB_NODES:
+            component = "ZFS" if self.zfs else "systemd"
+            raise LabError(f"a lab with real {component} has at most {MAX_SMALL_LAB_NODES} nodes, not {self.nodes}")
 
     @property
     def token_ms(self) -> int:

@@ -10,7 +10,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import client, durations, guest_writer
+from . import durations, guest_writer, service_manager
 from .cfs import CommandError, read_once
 from .layout import ETC_PVE, LIB, node_name
 from .process import PATH
@@ -112,7 +112,7 @@ def start(kind: Kind, vmid: int, options: dict[str, str]) -> None:
     _wait_until_started(kind, vmid, process_id, command_line[0])
     pid_file.write_text(f"{process_id}\n")
     name = f"{vmid}.scope" if kind is QEMU else f"pve-container@{vmid}.service"
-    client.ask({"op": "adopt", "name": name, "pid": process_id})
+    service_manager.adopt(name, process_id)
 
 
 def _written_disks(options: dict[str, str]) -> list[str]:

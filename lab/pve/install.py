@@ -18,10 +18,11 @@ from .ceph_config import MODULES as MGR_MODULES
 from .layout import DOMAIN
 from .perl_modules import PERL_MODULES
 from .pveversion import PVECFG, dpkg_entry, kvm, pvecfg
-from .unit_texts import CEPH_UNITS, ENABLED, STORAGE_VM_UNITS, UNITS
+from .unit_texts import CEPH_UNITS, ENABLED, MASKED, STORAGE_VM_UNITS, SYSTEMD_UNITS, UNITS
 
 LIB = "usr/lib/pvelab"
-SYSTEM_COMMANDS = ("systemctl", "journalctl", "systemd-run", "timedatectl", "hostnamectl")
+POWER_COMMANDS = ("reboot", "poweroff", "halt", "shutdown")
+SYSTEMD_COMMANDS = ("systemctl", "journalctl", "systemd-run", "hostnamectl", *POWER_COMMANDS)
 DPKG_STATUS = "var/lib/dpkg/status"
 APT_GET = "usr/bin/apt-get"
 COMMANDS = ("pmxcfs", "pvecm", "pvenode", "pveproxy", "pveversion", "pve8to9", "qm", "pct", "vzdump", "qmrestore")
@@ -39,10 +40,7 @@ IN_SBIN = (
     "lvs",
     *HA_COMMANDS,
     *NETWORK_COMMANDS,
-    "reboot",
-    "poweroff",
-    "halt",
-    "shutdown",
+    *POWER_COMMANDS,
     "qmrestore",
     "ceph-volume",
 )
@@ -119,7 +117,7 @@ _compiled: dict[str, bytes] = {}
 _compiling = threading.Lock()
 
 
-def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
+def install(root: Path, *, node: dict[str, Any], root_password: str, systemd: bool = False) -> None:
     """Turn a Debian root file system into a lab node.
 
     Args:
@@ -128,6 +126,7 @@ def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
             `date_skew`, `ping_ms` and `token`. The key `peers` lists the `name` and `links` of every lab node and is
             used only for /etc/hosts.
         root_password: root's password, which the node's API accepts.
+        systemd: the node boots real systemd instead of its emulation.
     """
     real = root / f"{APT_GET}.real"
     if (root / APT_GET).exists() and not real.exists():
@@ -146,6 +145,10 @@ def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
     _write(root / "usr/bin/kvm", kvm(node["pve"]), 0o755)
     _register_package(root, node["pve"], "libpve-storage-perl")
     _install_ssh(root, node)
+    if systemd:
+        _configure_systemd(root)
+    else:
+        _install_commands(root, SYSTEMD_COMMANDS)
     (root / "etc/pve").mkdir(parents=True, exist_ok=True)
     (root / "var/lib/pve-cluster").mkdir(parents=True, exist_ok=True)
     debian_conf = root / "etc/corosync/corosync.conf"
@@ -169,7 +172,7 @@ def install_qnetd(root: Path, *, node: dict[str, Any], root_password: str) -> No
 
     Its sshd also accepts root's password, for which `pvecm qdevice setup` prompts on a terminal.
     """
-    _install_system(root, node, (), root_password)
+    _install_system(root, node, SYSTEMD_COMMANDS, root_password)
     _enable(root, ("ssh.service", "corosync-qnetd.service"))
     _install_keys(root, node["name"])
     _write(root / "etc/ssh/sshd_config", f"PermitRootLogin yes\nPasswordAuthentication yes\n{SSHD_CONFIG}")
@@ -177,17 +180,29 @@ def install_qnetd(root: Path, *, node: dict[str, Any], root_password: str) -> No
 
 
 def _install_system(root: Path, node: dict[str, Any], commands: Sequence[str], root_password: str) -> None:
-    """Install what nodes and QNetd servers share: host name, root password, PID 1 with its tools, and *commands*."""
+    """Install what nodes and QNetd servers share: host name, root password, this package, and *commands*."""
     _copy_package(root)
     settings = {key: value for key, value in node.items() if key != "peers"}
     _write(root / "etc/pvelab/node.json", json.dumps(settings) + "\n")
     _write(root / "etc/hostname", f"{node['name']}\n")
     _write(root / "etc/machine-id", f"{uuid.uuid4().hex}\n")
     _write(root / "etc/hosts", _hosts(node.get("peers") or [node]))
-    _install_commands(root, (*SYSTEM_COMMANDS, *commands))
+    _install_commands(root, ("timedatectl", *commands))
     # Every process loads its locale. One archive instead of twelve files cuts a short command's run time by a quarter.
     _run_in_chroot(root, ["localedef", "--add-to-archive", "--replace", "/usr/lib/locale/C.utf8"])
     _run_in_chroot(root, ["chpasswd", "--crypt-method", "SHA512"], f"root:{root_password}\n")
+
+
+def _configure_systemd(root: Path) -> None:
+    """Prepare a node for real systemd, with a persistent journal and a session for each login."""
+    for name, text in SYSTEMD_UNITS.items():
+        _write(root / "usr/lib/systemd/system" / name, text)
+    for name in MASKED:
+        (root / "etc/systemd/system" / name).symlink_to("/dev/null")
+    # The node's device files are those of the workstation, so their modes must not change.
+    _write(root / "etc/tmpfiles.d/static-nodes-permissions.conf", "")
+    _write(root / "etc/systemd/journald.conf", "[Journal]\nStorage=persistent\nReadKMsg=no\nAudit=\n")
+    _write(root / "etc/ssh/sshd_config", SSHD_CONFIG.replace("UsePAM no", "UsePAM yes"))
 
 
 def _install_ceph(root: Path) -> None:
@@ -267,14 +282,12 @@ def _shim(module: str, arguments: str = "sys.argv[1:]") -> str:
 
 
 def _install_commands(root: Path, names: Sequence[str]) -> None:
-    commands = {name: (name, "sys.argv[1:]") for name in names}
-    commands |= {
-        name: ("systemctl", f"[{name!r}, *sys.argv[1:]]") for name in ("reboot", "poweroff", "halt", "shutdown")
-    }
-    for name, (command, arguments) in commands.items():
+    for name in names:
         path = root / ("usr/sbin" if name in IN_SBIN else "usr/bin") / name
-        module = MODULES.get(command, command.replace("-", "_"))
-        text = _shim(module, arguments)
+        if name in POWER_COMMANDS:
+            text = _shim("systemctl", f"[{name!r}, *sys.argv[1:]]")
+        else:
+            text = _shim(MODULES.get(name, name.replace("-", "_")))
         if name in fast_paths.COMMANDS:
             _write(root / LIB / name, text, 0o755)
             text = fast_paths.wrapper_script(name, f"/{LIB}/{name}")

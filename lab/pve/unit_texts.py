@@ -194,6 +194,46 @@ ExecStartPre=/usr/bin/python3 -ISB /usr/lib/pvelab/main.py storage_vm.service wa
 """,
 }
 
+# The emulated PID 1 has the effect of these files built in.
+SYSTEMD_UNITS = {
+    "pve-guests.service.d/systemd.conf": """\
+[Unit]
+After=pveproxy.service pve-ha-crm.service pve-ha-lrm.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+TimeoutSec=infinity
+""",
+    "pve-container@.service": """\
+[Unit]
+Description=PVE LXC Container: %i
+Before=pve-ha-lrm.service pve-guests.service
+
+[Service]
+Type=forking
+PIDFile=/run/pvelab/lxc/%i.pid
+ExecStart=/bin/sh -c 'cat "$PIDFILE" >"/sys/fs/cgroup$(sed -n s/^0:://p /proc/self/cgroup)/cgroup.procs"'
+""",
+}
+MASKED = (
+    "console-getty.service",
+    "dev-hugepages.mount",
+    "getty.target",
+    "proc-sys-fs-binfmt_misc.automount",
+    "sys-fs-fuse-connections.mount",
+    "sys-kernel-config.mount",
+    "sys-kernel-debug.mount",
+    "sys-kernel-tracing.mount",
+    "systemd-binfmt.service",
+    "systemd-journald-audit.socket",
+    "systemd-modules-load.service",
+    "systemd-pstore.service",
+    "systemd-remount-fs.service",
+    "systemd-sysctl.service",
+)
+"""The units of real systemd that need a terminal, or that would act on the workstation's kernel."""
+
 ENABLED = (
     "zfs-mount.service",
     "ssh.service",

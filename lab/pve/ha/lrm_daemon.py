@@ -8,7 +8,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from lab.pve import client, guests
+from lab.pve import guests, service_manager
 from lab.pve.layout import ETC_PVE, LIB, NodeSettings
 from lab.pve.process import PATH
 
@@ -120,7 +120,7 @@ def _parse_sid(sid: str) -> tuple[guests.Kind, int]:
 def _stop_reason() -> str:
     """Return `reboot` or `poweroff` if PID 1 reports a shutdown, or `restart` if only this daemon is stopping."""
     try:
-        return str(client.ask({"op": "ending"}).get("ending") or "restart")
+        return service_manager.ending() or "restart"
     except OSError:
         return "restart"
 
