@@ -318,8 +318,8 @@ def _list_units(_verb: str, patterns: list[str], options: Options) -> int:
 def _table(header: tuple[str, ...], rows: Sequence[tuple[str, ...]], options: Options) -> None:
     lines = rows if options.flag("--no-legend") else [header, *rows]
     widths = [max((len(row[column]) for row in lines), default=0) for column in range(len(header))]
-    margin = "" if options.flag("--plain", "--no-legend") else "  "
     for row in lines:
+        margin = "" if options.flag("--plain") or header[0] != "UNIT" else "● " if row[2] == "failed" else "  "
         print(margin + " ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True)).rstrip())
 
 

@@ -104,7 +104,9 @@ class Timer:
         if self.next_at is None and repeat:
             self.next_at = time.time() + timespan(repeat)
         while self.next_at is not None:
-            await asyncio.sleep(max(0.0, self.next_at - time.time()))
+            # Without AccuracySec=, systemd triggers timers only once a minute.
+            delay = 0.0 if self.file.get("Timer", "AccuracySec") else -self.next_at % 60
+            await asyncio.sleep(max(0.0, self.next_at + delay - time.time()))
             self.last_trigger = max(time.time(), self.next_at)
             if self.file.flag("Timer", "Persistent"):
                 # Set the time explicitly. File times from touch lag by a few milliseconds, so the event would trigger

@@ -299,6 +299,9 @@ class Unit:
             return
         if self.result == SUCCESS and not self.file.flag("Service", "RemainAfterExit"):
             await self._run_exec_stop_after_exit()
+        has_stopped = self.result != SUCCESS or not self.file.flag("Service", "RemainAfterExit")
+        if has_stopped and self.file.get("Service", "KillMode") != "process":
+            process.kill(process.unit_processes(self.last_pid), signal.SIGTERM)
         for command in self.file.all("Service", "ExecStopPost"):
             await self.run_to_end(command, 10.0)
         if self.result == SUCCESS and self.file.flag("Service", "RemainAfterExit"):

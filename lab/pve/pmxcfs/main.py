@@ -27,6 +27,8 @@ MINIMAL_ATTR_TIMEOUT = 0.01
 """The seconds for which the kernel caches attributes without the marker. This covers one command's access to one file,
 which would otherwise query them five times.
 """
+_LOOP_ENDED = (7, 8)
+"""The results of libfuse, depending on its version, when a signal has ended its loop. The real pmxcfs then exits 0."""
 
 
 def main(argv: list[str]) -> int:
@@ -150,6 +152,9 @@ def _mount(settings: NodeSettings, *, local: bool, ready: object) -> int:
             hard_remove=True,
             **timeouts,
         )
+    except RuntimeError as error:
+        if error.args[0] not in _LOOP_ENDED:
+            raise
     finally:
         log("main", "notice", "teardown filesystem")
         daemon.stop()
