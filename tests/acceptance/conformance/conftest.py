@@ -13,7 +13,7 @@ from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.paths import require_hosts_toml
 from tests.acceptance.conformance.cluster import Cluster
 from tests.acceptance.conformance.command_line import CommandLine
-from tests.acceptance.conformance.guests import NAME, Vm, foreign_guests
+from tests.acceptance.conformance.guests import NAME, Container, Guest, Vm, foreign_guests
 from tests.acceptance.conformance.power import Power
 from tests.acceptance.conformance.result_table import ResultTable
 
@@ -86,6 +86,12 @@ def vm(cluster: Cluster, pvefleet: CommandLine) -> Vm:
     return Vm.create(cluster, cluster.last)
 
 
+@pytest.fixture(params=[Vm, Container], ids=["vm", "container"])
+def guest(cluster: Cluster, pvefleet: CommandLine, request: pytest.FixtureRequest) -> Guest:
+    """A running VM or container on the last node."""
+    return request.param.create(cluster, cluster.last)
+
+
 @pytest.fixture
 def power(cluster: Cluster, pvefleet: CommandLine, pytestconfig: pytest.Config) -> Iterator[Power]:
     """The power of the last node, which is on again after the test."""
@@ -113,7 +119,8 @@ def _clean_up(cluster: Cluster) -> None:
     if f"node-affinity: {NAME}" in first.read("/etc/pve/ha/rules.cfg").splitlines():
         first.output("ha-manager rules remove %s", NAME)
     for vmid in vmids:
-        Vm(cluster, vmid).remove()
+        kind = Container if first.succeeds("ls /etc/pve/nodes/*/lxc/%s.conf", vmid) else Vm
+        kind(cluster, vmid).remove()
     if f"group: {NAME}" in first.read("/etc/pve/ha/groups.cfg").splitlines():
         first.output("ha-manager groupremove %s", NAME)
     lrm_status = f"/etc/pve/nodes/{cluster.last}/lrm_status"

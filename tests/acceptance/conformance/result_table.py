@@ -17,7 +17,7 @@ class ResultTable:
         self._results: dict[str, str] = {}
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        title = report.nodeid.rpartition("::test_")[2].replace("_", " ")
+        title = report.nodeid.rpartition("::test_")[2].replace("_", " ").replace("[", " [")
         if report.failed:
             self._results[title] = "FAILED" if report.when == "call" else f"FAILED in {report.when}"
         elif report.skipped:

@@ -8,16 +8,18 @@ from tests.acceptance.conformance.cluster import wait_until
 from tests.acceptance.conformance.guests import NAME
 
 
-def test_rollback_returns_the_bytes_of_the_snapshot(pvefleet, vm) -> None:
-    saved = vm.write()
-    pvefleet.change("snapshot.create", vm, "before")
-    vm.write()
+def test_rollback_returns_the_bytes_of_the_snapshot(pvefleet, guest) -> None:
+    saved = guest.write()
+    pvefleet.change("snapshot.create", guest, "before")
+    guest.write()
 
-    pvefleet.confirmed_change("snapshot.rollback", vm, "before")
-    assert vm.read() == saved
+    pvefleet.confirmed_change("snapshot.rollback", guest, "before")
+    assert guest.read() == saved
 
-    pvefleet.confirmed_change("snapshot.delete", vm, "before")
-    assert "before" not in vm.node.output("qm listsnapshot %s && zfs list -t all -r %s", vm, vm.disk)
+    pvefleet.confirmed_change("snapshot.delete", guest, "before")
+    assert "before" not in guest.node.output(
+        "%s listsnapshot %s && zfs list -t all -r %s", guest.program, guest, guest.disk
+    )
 
 
 def test_replication_job_copies_and_removes_a_replica(cluster, pvefleet, vm) -> None:
@@ -33,31 +35,31 @@ def test_replication_job_copies_and_removes_a_replica(cluster, pvefleet, vm) -> 
     assert (vm.volumes(cluster.first), vm.read()) == ([], data)
 
 
-def test_restore_returns_the_backup_and_keeps_the_disk(cluster, pvefleet, vm) -> None:
+def test_restore_returns_the_backup_and_keeps_the_disk(cluster, pvefleet, guest) -> None:
     storage, options = cluster.storage("dir", "backup")
     if options["path"] != "/var/lib/vz":
         pytest.skip("needs backups in /var/lib/vz")
-    saved = vm.write()
-    vm.node.output("qm stop %s && vzdump %s --storage %s", vm, vm, storage)
-    newer = vm.write()
+    saved = guest.write()
+    guest.node.output("%s stop %s && vzdump %s --storage %s", guest.program, guest, guest, storage)
+    newer = guest.write()
 
-    pvefleet.confirmed_change("guest.restore", vm)
+    pvefleet.confirmed_change("guest.restore", guest)
 
-    assert (vm.read(), vm.runs_on()) == (saved, [cluster.last.name])
-    assert {vm.read(dataset=volume) for volume in vm.volumes(vm.node)} == {saved, newer}
+    assert (guest.read(), guest.runs_on()) == (saved, [cluster.last.name])
+    assert {guest.read(dataset=volume) for volume in guest.volumes(guest.node)} == {saved, newer}
 
 
-def test_drain_and_undrain_move_a_running_vm(cluster, pvefleet, vm) -> None:
-    data = vm.write()
+def test_drain_and_undrain_move_a_running_guest(cluster, pvefleet, guest) -> None:
+    data = guest.write()
     try:
         pvefleet.change("node.drain", cluster.last)
-        assert vm.node is not cluster.last
-        assert (vm.read(), vm.runs_on()) == (data, [vm.node.name])
-        data = vm.write()
+        assert guest.node is not cluster.last
+        assert (guest.read(), guest.runs_on()) == (data, [guest.node.name])
+        data = guest.write()
     finally:
         pvefleet.change("node.undrain", cluster.last)
 
-    assert (vm.read(), vm.runs_on()) == (data, [cluster.last.name])
+    assert (guest.read(), guest.runs_on()) == (data, [cluster.last.name])
 
 
 def test_ha_follows_a_migration_a_rule_and_maintenance(cluster, pvefleet, vm) -> None:

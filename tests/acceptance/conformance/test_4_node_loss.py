@@ -5,25 +5,25 @@ from __future__ import annotations
 import pytest
 
 
-def test_failover_salvage_and_failback_keep_all_data(cluster, pvefleet, power, vm) -> None:
+def test_failover_salvage_and_failback_keep_all_data(cluster, pvefleet, power, guest) -> None:
     first, last = cluster.first, cluster.last
-    replicated = vm.write()
-    vm.replicate(first)
-    unreplicated = vm.write()
+    replicated = guest.write()
+    guest.replicate(first)
+    unreplicated = guest.write()
     power.cut()
 
     pvefleet.confirmed_change("guest.failover", last, *power.statement)
-    assert (vm.node, vm.read()) == (first, replicated)
+    assert (guest.node, guest.read()) == (first, replicated)
 
-    newest = vm.write()
+    newest = guest.write()
     power.restore()
     cluster.wait_until_complete()
-    assert vm.runs_on() == [first.name]
+    assert guest.runs_on() == [first.name]
     pvefleet.change("guest.salvage", last)
     pvefleet.change("guest.failback", last)
 
-    assert (vm.read(), vm.runs_on()) == (newest, [last.name])
-    assert {vm.read(dataset=volume) for volume in vm.volumes(last)} == {newest, unreplicated}
+    assert (guest.read(), guest.runs_on()) == (newest, [last.name])
+    assert {guest.read(dataset=volume) for volume in guest.volumes(last)} == {newest, unreplicated}
 
 
 def test_dead_node_is_removed_and_joins_again(cluster, pvefleet, power) -> None:
