@@ -10,6 +10,9 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
+from lab import cgroups
 from lab.client import Lab
 from lab.errors import LabError
 
@@ -37,6 +40,17 @@ def shared_lab(name: str, start: Callable[[], Lab]) -> Lab:
         except LabError:
             _running[name] = start()
     return _running[name]
+
+
+def wants_systemd(request: pytest.FixtureRequest) -> bool:
+    """Return whether the test has the marker ``systemd``. Skip such a test on a machine that cannot boot systemd."""
+    if request.node.get_closest_marker("systemd") is None:
+        return False
+    try:
+        cgroups.own_group()
+    except LabError as error:
+        pytest.skip(str(error))
+    return True
 
 
 def stop_shared_labs(*, but: str = "") -> None:

@@ -10,7 +10,7 @@ from lab.client import Lab
 from pvefleet.cluster_power.emergency.order import STATE_DIRECTORY
 from tests.support.corosync_lab import sh
 from tests.support.labs import mark_lab_for_replacement
-from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster
+from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster, on_both_inits
 from tests.support.scenarios.lab_maintenance import running_lab_guests
 from tests.support.ups_examples import nut_command
 from tests.support.waiting import poll_until, wait_until
@@ -46,6 +46,7 @@ def waiting_reasons(status: CommandResult) -> list[str]:
     return [line for finding in pending for line in finding["evidence"]]
 
 
+@on_both_inits
 def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_stale_lock(
     operator: Operator, lab: Lab, ha: LabHa
 ) -> None:

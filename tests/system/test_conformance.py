@@ -13,7 +13,8 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.labs import run_on_all_nodes, stop_shared_labs
+from tests.support.corosync_lab import leftover_files
+from tests.support.labs import run_on_all_nodes, stop_shared_labs, wants_systemd
 from tests.system.conftest import FIRST_BLOCK, ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
@@ -28,7 +29,16 @@ cd /etc/pve; cat replication.cfg ha/*.cfg | grep .; grep _addr corosync.conf | s
 def empty_lab(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Lab]:
     stop_shared_labs()
     release, block = getattr(request, "param", "9.2"), free_block(FIRST_BLOCK)
-    lab = Lab.up(tmp_path / "lab", guests=0, ha=False, pve=release, block=block, haste=2.5, tied=True)
+    lab = Lab.up(
+        tmp_path / "lab",
+        guests=0,
+        ha=False,
+        pve=release,
+        block=block,
+        haste=2.5,
+        systemd=wants_systemd(request),
+        tied=True,
+    )
     yield lab
     lab.down()
 
@@ -48,7 +58,21 @@ def run_suite(lab: Lab, *options: str, exit_code: int = 0) -> str:
 
 @pytest.mark.parametrize(
     ("empty_lab", "part"),
-    [("9.2", "2_cluster"), ("9.2", "3_guests"), ("9.2", "4_node_loss"), ("8", "ha_follows")],
+    [
+        pytest.param(
+            "9.2",
+            "killed_rolling or link or (restore_returns and vm)",
+            id="stories",
+            marks=pytest.mark.story(
+                "cluster.restart-corosync", "cluster.remove-link", "cluster.add-link", "guest.restore"
+            ),
+        ),
+        pytest.param("9.2", "2_cluster", marks=pytest.mark.systemd, id="systemd"),
+        pytest.param("9.2", "3_guests and not container", id="vms"),
+        pytest.param("9.2", "4_node_loss and not container", id="node-loss"),
+        pytest.param("9.2", "container", id="containers"),
+        ("8", "ha_follows"),
+    ],
     indirect=["empty_lab"],
 )
 def test_the_suite_passes_and_removes_what_it_has_made(empty_lab: Lab, part: str) -> None:
@@ -57,6 +81,7 @@ def test_the_suite_passes_and_removes_what_it_has_made(empty_lab: Lab, part: str
     table = run_suite(empty_lab, "--change-cluster=lab", "--lose-node", "-k", part)
 
     assert "skipped" not in table
+    assert leftover_files(empty_lab) == []
     assert state_of(empty_lab) == before
 
 
@@ -77,9 +102,9 @@ def test_the_suite_cleans_up_after_a_failure_and_after_a_killed_suite(empty_lab:
     before = state_of(empty_lab)
     leftover = "qm create 999107 --name pvefleet-acceptance --virtio0 local-zfs:1 --start 1"
     assert empty_lab.exec("pve02", leftover.split())[0] == 0
-    options = ("--change-cluster=lab", "-k", "failover", "--power-off=false", "--power-on=true")
+    options = ("--change-cluster=lab", "-k", "failover and vm", "--power-off=false", "--power-on=true")
 
     assert "needs --lose-node" in run_suite(empty_lab, *options)
-    assert "keep all data  FAILED\n" in run_suite(empty_lab, *options, "--lose-node", exit_code=1)
+    assert "keep all data [vm]  FAILED\n" in run_suite(empty_lab, *options, "--lose-node", exit_code=1)
 
     assert state_of(empty_lab) == before

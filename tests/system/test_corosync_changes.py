@@ -78,21 +78,6 @@ def test_set_totem_advises_a_corosync_restart_for_a_setting_that_needs_one(
     assert "fab cluster.restart-corosync" in output
 
 
-@pytest.mark.story("cluster.remove-link", "cluster.add-link")
-def test_remove_link_and_add_link_remove_and_restore_a_corosync_link(
-    corosync_change_lab: Lab, operator: Operator
-) -> None:
-    exit_, output = fab(operator, "cluster.remove-link", "--link", "1", "--yes")
-    assert exit_ == 0, output
-    assert "ring1_addr" not in read_cluster_conf(corosync_change_lab)
-
-    addresses = [argument for n in (1, 2, 3) for argument in ("--address", f"pve0{n}=10.78.0.{n}")]
-    exit_, output = fab(operator, "cluster.add-link", "--link", "1", *addresses, "--yes")
-    assert exit_ == 0, output
-    assert read_cluster_conf(corosync_change_lab).count("ring1_addr") == 3
-    assert leftover_files(corosync_change_lab) == []
-
-
 @pytest.mark.story("cluster.change-link")
 def test_change_link_sets_a_new_address_for_one_node_on_a_redundant_link(
     corosync_change_lab: Lab, operator: Operator
@@ -208,7 +193,6 @@ def is_rolled_back(lab: Lab, version: int) -> bool:
     return config_versions(lab) == [(version,) * 3] * 3 and all_nodes_quorate(lab) and leftover_files(lab) == []
 
 
-@pytest.mark.story
 def test_rollback_timer_restores_corosync_conf_on_all_nodes_without_the_workstation(
     corosync_change_lab: Lab, operator: Operator
 ) -> None:

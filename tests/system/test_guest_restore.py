@@ -32,19 +32,6 @@ def disk(vmid: int) -> str:
     return f"$(pvesm path local-zfs:vm-{vmid}-disk-0)"
 
 
-@pytest.mark.story("guest.restore")
-def test_a_damaged_vm_is_restored_and_its_old_disk_is_kept(operator: Operator, lab: Lab) -> None:
-    shell(lab, "pve02", f"echo good >{disk(101)} && vzdump 101 --storage local && echo damaged >{disk(101)}")
-
-    restore(operator, "101", *CONFIRM)
-
-    assert shell(lab, "pve02", f"head -n 1 {disk(101)}").strip() == "good"
-    assert shell(lab, "pve02", "head -n 1 /dev/zvol/rpool/data/old-*-vm-101-disk-0").strip() == "damaged"
-    shell(lab, "pve02", "rm -r /var/lib/vz/dump/vzdump-qemu-101-* /etc/pve/pvefleet-replaced")
-    for node in lab.names:
-        shell(lab, node, "zfs list -H -o name | grep /old- | xargs -rn1 zfs destroy -r")
-
-
 def test_restore_keeps_ha_rules_and_replication_and_a_bad_archive_blocks_no_other_guest(
     operator: Operator, lab: Lab
 ) -> None:

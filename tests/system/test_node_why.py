@@ -8,7 +8,7 @@ import pytest
 
 from lab import scenes
 from lab.client import Lab
-from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster
+from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster, on_both_inits
 from tests.support.waiting import poll_until
 from tests.system.conftest import CommandResult, Operator
 
@@ -31,6 +31,7 @@ def verdicts(result: CommandResult) -> list[dict[str, Any]]:
     return [boot["verdict"] for boot in result.document["boots"]]
 
 
+@on_both_inits
 def test_node_why_distinguishes_an_ha_fence_a_clean_reboot_and_a_power_cut(
     operator: Operator, lab: Lab, ha: LabHa
 ) -> None:

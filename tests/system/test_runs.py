@@ -41,7 +41,7 @@ def test_rolling_corosync_restart_restarts_each_node_once_and_keeps_quorum(
 @pytest.mark.parametrize(
     ("step", "phase"),
     [
-        pytest.param("restart/pve02", "intent", marks=pytest.mark.story("cluster.restart-corosync")),
+        ("restart/pve02", "intent"),
         ("restart/pve01", "intent"),
         ("restart/pve01", "done"),
         ("restart/pve02", "waiting"),

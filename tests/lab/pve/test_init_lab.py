@@ -1,4 +1,4 @@
-"""Test the lab's systemd emulation (PID 1) as operators and testinfra use it: services, timers and the journal."""
+"""Test the lab's systemd emulation (PID 1), and the same expectations on real systemd."""
 
 from __future__ import annotations
 
@@ -7,9 +7,30 @@ import re
 
 import pytest
 
+from lab.client import Lab
+from lab.launch import free_block
 from tests.lab.pve.captures import Shell
+from tests.lab.pve.conftest import FIRST_BLOCK
+from tests.support.labs import shared_lab, wants_systemd
 
-pytestmark = pytest.mark.lab
+# The first lab with real systemd builds a root file system.
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
+
+TIMER = "systemd-run --timer-property=AccuracySec=100ms"
+
+
+@pytest.fixture(scope="module", params=["emulated", pytest.param("systemd", marks=pytest.mark.systemd)])
+def init(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture
+def formed_lab(init: str, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
+    def start() -> Lab:
+        state, block = tmp_path_factory.mktemp(init), free_block(FIRST_BLOCK)
+        return Lab.up(state, guests=0, block=block, systemd=wants_systemd(request), tied=True)
+
+    return shared_lab(init, start)
 
 
 class TestServices:
@@ -55,6 +76,8 @@ class TestServices:
     def test_shell_fast_path_of_systemd_commands_matches_the_python_implementation(
         self, shell: Shell, command: str
     ) -> None:
+        if shell.lab.spec.systemd:
+            pytest.skip("real systemd has no fast path")
         assert shell.run("pve01", command) == shell.run("pve01", f"/usr/lib/pvelab/{command}")
 
     def test_systemctl_status_reflects_stopping_and_starting_a_service(self, shell: Shell) -> None:
@@ -70,17 +93,22 @@ class TestServices:
         shell.out("pve01", "systemctl restart corosync")
         assert shell.out("pve01", "systemctl show corosync -p MainPID --value") != pid
 
-    @pytest.mark.parametrize(("whom", "left"), [("", ""), ("--kill-whom=main", "sleep\n")])
-    def test_systemctl_kill_signals_all_unit_processes_unless_limited_to_the_main_one(
-        self, shell: Shell, whom: str, left: str
+    @pytest.mark.parametrize(
+        ("whom", "mode", "survives"),
+        [("all", "process", False), ("main", "process", True), ("main", "control-group", False)],
+    )
+    def test_a_child_survives_a_kill_of_the_main_process_only_with_kill_mode_process(
+        self, shell: Shell, whom: str, mode: str, survives: bool
     ) -> None:
-        work = "sleep 60 & echo $! >/run/child; wait"
-        shell.out("pve01", f"systemd-run --quiet --collect --unit=parent /bin/sh -c '{work}'")
+        work = "sleep 600 & echo $! >/run/child; wait"
+        shell.out("pve01", f"systemd-run --quiet --collect --unit=parent -p KillMode={mode} /bin/sh -c '{work}'")
         shell.until("pve01", "test -s /run/child")
-        shell.out("pve01", f"systemctl kill -s KILL {whom} parent")
+        shell.out("pve01", f"systemctl kill -s KILL --kill-whom={whom} parent")
         shell.until("pve01", "! systemctl is-active --quiet parent")
-        child = "child=$(cat /run/child); rm /run/child; cat /proc/$child/comm 2>/dev/null; kill $child 2>/dev/null"
-        assert shell.run("pve01", child)[1] == left
+        child = shell.out("pve01", "cat /run/child; rm /run/child").strip()
+        if survives:
+            assert shell.ok("pve01", f"kill {child}")
+        shell.until("pve01", f"! kill -0 {child}")
 
     def test_systemctl_is_enabled_reflects_disabling_and_enabling_a_unit(self, shell: Shell) -> None:
         shell.out("pve01", "systemctl disable pvestatd")
@@ -112,7 +140,7 @@ class TestServices:
         assert code == 1
         assert "Job for bad.service failed because the control process exited with error code." in err
         assert shell.run("pve01", "systemctl is-failed bad")[:2] == (0, "failed\n")
-        assert shell.out("pve01", "systemctl list-units --failed --no-legend").split()[0] == "bad.service"
+        assert shell.out("pve01", "systemctl list-units --failed --no-legend").split()[:2] == ["●", "bad.service"]
         shell.out("pve01", "systemctl reset-failed bad; rm /etc/systemd/system/bad.service")
 
     def test_systemctl_start_skips_a_service_whose_condition_is_not_met(self, shell: Shell) -> None:
@@ -132,15 +160,15 @@ class TestServices:
 
 class TestTransientUnits:
     def test_systemd_run_timer_runs_its_command_and_then_becomes_inactive(self, shell: Shell) -> None:
-        start = "rm -f /tmp/fired; systemd-run --on-active=3 --unit=later --collect touch /tmp/fired"
+        start = f"rm -f /tmp/fired; {TIMER} --on-active=3 --unit=later --collect touch /tmp/fired"
         assert shell.out("pve01", f"{start}; systemctl is-active later.timer") == "active\n"
         shell.until("pve01", "test -e /tmp/fired")
         shell.until("pve01", "! systemctl is-active later.timer later.service")
 
     def test_stopped_transient_timer_never_runs_its_command_and_is_unloaded(self, shell: Shell) -> None:
-        start = "rm -f /tmp/fired; systemd-run --on-active=3 --unit=never --collect touch /tmp/fired"
+        start = f"rm -f /tmp/fired; {TIMER} --on-active=3 --unit=never --collect touch /tmp/fired"
         shell.out("pve01", f"{start}; systemctl stop never.timer")
-        shell.out("pve01", "systemd-run --on-active=3500ms --unit=after --collect touch /tmp/after")
+        shell.out("pve01", f"{TIMER} --on-active=3500ms --unit=after --collect touch /tmp/after")
         shell.until("pve01", "test -e /tmp/after")
         assert not shell.ok("pve01", "test -e /tmp/fired")
         assert shell.run("pve01", "systemctl stop never.timer") == (
@@ -150,7 +178,8 @@ class TestTransientUnits:
         )
 
     def test_persistent_calendar_timer_survives_a_reboot_and_fires_only_once(self, shell: Shell) -> None:
-        timer = "[Timer]\\nOnCalendar=@$(($(date +%s) + 3))\\nPersistent=true\\n[Install]\\nWantedBy=timers.target\\n"
+        timer = "[Timer]\\nOnCalendar=@$(($(date +%s) + 3))\\nPersistent=true\\nAccuracySec=100ms\\n"
+        timer += "[Install]\\nWantedBy=timers.target\\n"
         service = "[Service]\\nType=oneshot\\nExecStart=/usr/bin/touch /root/fired\\n"
         shell.out("pve03", f'cd /etc/systemd/system; printf "{timer}" > t.timer; printf "{service}" > t.service')
         shell.out("pve03", "systemctl enable --now t.timer && systemctl is-active t.timer")
@@ -207,9 +236,9 @@ class TestTransientUnits:
 
 class TestJournal:
     def test_journal_records_the_stdout_and_stderr_of_a_service(self, shell: Shell) -> None:
-        shell.run("pve01", "systemd-run -q --wait --unit=talks sh -c 'echo out; echo err >&2'")
+        shell.run("pve01", "systemd-run -q --wait --unit=talks --description=Talks sh -c 'echo out; echo err >&2'")
         lines = shell.out("pve01", "journalctl -u talks -o cat").splitlines()
-        assert {"out", "err", "Started talks.service - sh -c echo out; echo err >&2."} <= set(lines)
+        assert {"out", "err", "Started talks.service - Talks."} <= set(lines)
 
     def test_journal_records_a_logger_message_with_its_tag(self, shell: Shell) -> None:
         shell.out("pve01", "logger -t mytag 'a line'")

@@ -9,7 +9,7 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.labs import shared_lab
+from tests.support.labs import shared_lab, wants_systemd
 from tests.support.waiting import poll_until
 from tests.system.conftest import FIRST_BLOCK, CommandResult, Operator, speedup_for
 
@@ -24,22 +24,39 @@ def read_lab_file(lab: Lab, path: str) -> str:
     return out.decode() if rc == 0 else ""
 
 
-def lab_with_ha(tmp_path_factory: pytest.TempPathFactory, release: str = "9.2", haste: float = 1.0) -> Lab:
+def lab_with_ha(
+    tmp_path_factory: pytest.TempPathFactory, release: str = "9.2", haste: float = 1.0, *, systemd: bool = False
+) -> Lab:
     """Return a lab of three nodes that fence themselves when they lose quorum.
 
     Guests 100, 102 and 103 are HA resources. Guest 105 is a non-HA guest that runs on pve03.
     """
 
     def start() -> Lab:
-        return Lab.up(tmp_path_factory.mktemp("ha"), block=free_block(FIRST_BLOCK), pve=release, haste=haste, tied=True)
+        return Lab.up(
+            tmp_path_factory.mktemp("ha"),
+            block=free_block(FIRST_BLOCK),
+            pve=release,
+            haste=haste,
+            systemd=systemd,
+            tied=True,
+        )
 
-    return shared_lab(f"system-ha-{release}-{haste}", start)
+    return shared_lab(f"system-ha-{release}-{haste}-{systemd}", start)
 
 
 @pytest.fixture
 def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """Return the lab with HA. An indirect parameter selects the Proxmox VE release."""
-    return lab_with_ha(tmp_path_factory, getattr(request, "param", "9.2"), speedup_for(request))
+    return lab_with_ha(
+        tmp_path_factory, getattr(request, "param", "9.2"), speedup_for(request), systemd=wants_systemd(request)
+    )
+
+
+on_both_inits = pytest.mark.parametrize(
+    "lab_cluster", ["9.2", pytest.param("9.2", marks=pytest.mark.systemd)], ids=["emulated", "systemd"], indirect=True
+)
+"""Runs a test on the emulated PID 1 and on real systemd."""
 
 
 class LabHa:
