@@ -13,6 +13,7 @@ import testinfra
 
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.inventory import ClusterEntry, NodeEntry
+from pvefleet.core.remote_files import SINGLE_READ
 
 WAIT_SECONDS = 900.0
 """The timeout of a wait. A server must be able to boot in this time."""
@@ -48,8 +49,10 @@ class Node:
         wait_until(lambda: self.succeeds(command, *arguments), f"{self} confirms: {command % arguments}")
 
     def read(self, path: str) -> str:
-        """Return a file, or an empty string if the file does not exist."""
-        return self.output("[ ! -e %s ] || cat %s", path, path)
+        """Return a file in /etc/pve, or an empty string if the file does not exist."""
+        # pmxcfs fails the read of a file that is being replaced.
+        script = f'for _ in 1 2 3; do [ -e "$0" ] || exit 0; {SINGLE_READ} if="$0" && exit; sleep 1; done; exit 1'
+        return self.output("sh -c %s %s", script, path)
 
     @property
     def version(self) -> str:

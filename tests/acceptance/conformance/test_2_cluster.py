@@ -76,7 +76,7 @@ def test_timer_restores_a_link_that_was_still_needed(cluster, pvefleet, second_l
     finally:
         cluster.last.output("nft %s", f"delete table {_FIREWALL}")
 
-    assert all("ring1_addr" in node.read("/etc/corosync/corosync.conf") for node in cluster.nodes)
+    assert all("ring1_addr" in node.output("cat /etc/corosync/corosync.conf") for node in cluster.nodes)
 
 
 def test_agent_reads_the_cluster_and_is_uninstalled(cluster, pvefleet) -> None:

@@ -47,4 +47,4 @@ def test_dead_node_is_removed_and_joins_again(cluster, pvefleet, power) -> None:
 
     assert [cluster.configured(f"ring{link}_addr") for link in range(8)] == links
     assert last.succeeds("corosync-quorumtool -s")
-    assert last.read("/etc/pve/corosync.conf") == first.read("/etc/corosync/corosync.conf")
+    assert last.read("/etc/pve/corosync.conf") == first.output("cat /etc/corosync/corosync.conf")
