@@ -94,7 +94,7 @@ def restore(source: Path, target: Path) -> None:
                 _restore_file(source / name, target / name, status.st_size)
     for name, status in wanted.items():
         with suppress(FileNotFoundError):
-            _set_attributes(target / name, status.st_mode, status.st_atime_ns, status.st_mtime_ns)
+            _set_attributes(target / name, *_attributes(status))
 
 
 def _restore_file(source: Path, target: Path, size: int) -> None:
@@ -111,7 +111,12 @@ def _restore_file(source: Path, target: Path, size: int) -> None:
                 _transfer(reader, writer, length)
 
 
-def _set_attributes(path: Path, mode: int, atime: int, mtime: int) -> None:
+def _attributes(status: os.stat_result) -> tuple[int, int, int, int, int]:
+    return status.st_mode, status.st_uid, status.st_gid, status.st_atime_ns, status.st_mtime_ns
+
+
+def _set_attributes(path: Path, mode: int, uid: int, gid: int, atime: int, mtime: int) -> None:
+    os.lchown(path, uid, gid)
     if not stat.S_ISLNK(mode):
         path.chmod(stat.S_IMODE(mode))
     os.utime(path, ns=(atime, mtime), follow_symlinks=False)
@@ -173,7 +178,7 @@ def pack(top: Path, out: IO[bytes]) -> None:
     """Serialize a tree as a JSON line that lists the entries, followed by the data of the files."""
     entries: list[dict[str, Any]] = []
     for name, status in scan(top).items():
-        entry: dict[str, Any] = {"path": name, "attributes": (status.st_mode, status.st_atime_ns, status.st_mtime_ns)}
+        entry: dict[str, Any] = {"path": name, "attributes": _attributes(status)}
         if stat.S_ISLNK(status.st_mode):
             entry["link"] = str((top / name).readlink())
         elif stat.S_ISREG(status.st_mode):
