@@ -13,8 +13,10 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
+from lab.scenes import shell
 from tests.support.corosync_lab import leftover_files
 from tests.support.labs import run_on_all_nodes, stop_shared_labs, wants_systemd
+from tests.support.waiting import wait_for_script
 from tests.system.conftest import FIRST_BLOCK, ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
@@ -22,6 +24,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 _STATE = """\
 zfs list -H -t all -o name; find /etc/pve /var/lib/vz -name '*9991*'; ls /run/watchdog-mux.active
 cd /etc/pve; cat replication.cfg ha/*.cfg | grep .; grep _addr corosync.conf | sort; nft list tables
+"""
+_PUBLISH_RSA_KEY = """\
+set -e; key=/etc/ssh/ssh_host_rsa_key
+ssh-keygen -q -t rsa -b 2048 -N '' -f $key; echo "HostKey $key" >>/etc/ssh/sshd_config; systemctl restart ssh
+echo "$(hostname) $(cat $key.pub)" >/etc/pve/local/ssh_known_hosts
 """
 
 
@@ -83,6 +90,16 @@ def test_the_suite_passes_and_removes_what_it_has_made(empty_lab: Lab, part: str
     assert "skipped" not in table
     assert leftover_files(empty_lab) == []
     assert state_of(empty_lab) == before
+
+
+@pytest.mark.parametrize("empty_lab", ["8"], indirect=True)
+def test_the_agent_reaches_nodes_of_which_the_cluster_knows_only_the_rsa_key(empty_lab: Lab) -> None:
+    """A real node has several host keys, and OpenSSH prefers Ed25519."""
+    for node in empty_lab.names:
+        wait_for_script(empty_lab, node, "systemctl is-active pveproxy")
+        shell(empty_lab, node, _PUBLISH_RSA_KEY)
+
+    assert "is uninstalled  passed" in run_suite(empty_lab, "--change-cluster=lab", "-k", "agent")
 
 
 def test_the_suite_only_reads_by_default_and_refuses_to_change_a_cluster_with_guests(lab: Lab, operator) -> None:

@@ -179,7 +179,9 @@ def _base_argv(hops: Sequence[Hop], known_hosts: Path, overrides: Mapping[str, s
         # With the user's configuration, this adds a key, as ssh -i does.
         options |= {"IdentityFile": _quoted(target.identity)} | ({} if config else {"IdentitiesOnly": "yes"})
     if target.host_keys:
-        lines = " ".join(f'"{target.name} {key}"' for key in target.host_keys)
+        # Proxmox VE stores only a node's RSA key. OpenSSH 9.2 ignores HostKeyAlias when it chooses a key type from
+        # these lines, so they match any name. They apply only to this hop.
+        lines = " ".join(f'"* {key}"' for key in target.host_keys)
         options["KnownHostsCommand"] = _escape_percent(f"/usr/bin/printf %s\\n {lines}")
     if jump_hosts:
         # A master reads from this output whether the jump host has reached the target.
