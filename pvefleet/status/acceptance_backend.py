@@ -7,12 +7,13 @@
 from __future__ import annotations
 
 import atexit
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from testinfra.backend import BACKENDS
 from testinfra.backend.base import BaseBackend, CommandResult
 
+from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.inventory import Inventory
 from pvefleet.core.node import Node
 from pvefleet.fleet.environment import current_environment
@@ -41,7 +42,14 @@ class FabricBackend(BaseBackend):  # type: ignore[misc]
     def run(self, command: str, *args: str, **_more: Any) -> CommandResult:
         """Run *command* with the node's /bin/sh, after substituting the quoted *args* into it."""
         text = self.get_command(command, *args)
-        result = _node(self.hostname).run(("/bin/sh", "-c", text), timeout=_SECONDS)
+        run = partial(_node(self.hostname).run, ("/bin/sh", "-c", text), timeout=_SECONDS)
+        try:
+            result = run()
+        except Unreachable as error:
+            if error.reason is not UnreachableReason.CLOSED:
+                raise
+            # The connection has ended since the previous command. Nothing has run, and the next attempt reconnects.
+            result = run()
         return self.result(result.exit, self.encode(text), result.stdout, result.stderr)
 
 
