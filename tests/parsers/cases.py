@@ -3,8 +3,8 @@
 A valid input is an ``.out`` file with its expected result (``.json``) and its command (``.cmd``). An invalid input is a
 ``.bad`` file with its expected error (``.why``).
 
-SOURCE is ``pve-9.2`` for the output of real Proxmox VE commands, ``apt-2.6`` for Debian's apt, ``corosync-3.1.9`` for
-real daemons in the lab, and ``made`` for text written by hand from descriptions of other versions.
+SOURCE is ``pve-9.2`` or ``pve-8.4`` for the output of real Proxmox VE commands, ``apt-2.6`` for Debian's apt,
+``corosync-3.1.9`` for real daemons in the lab, and ``made`` for text written from descriptions of other versions.
 """
 
 from __future__ import annotations
