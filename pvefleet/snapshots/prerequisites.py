@@ -94,7 +94,7 @@ def rollback_obstacles(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapsho
         if volume.startswith("/") and volume not in saved:
             fix = (
                 manual_step(f"Note the options of {key}, so that you can attach the device again after the rollback"),
-                native_step(f"Detach {key}", f"qm set {guest.vmid} --delete {key}", node=guest.node),
+                native_step(f"Detach {key} on {guest.node}", f"qm set {guest.vmid} --delete {key}", node=guest.node),
             )
             why = f"{key} is the host path {volume}, which was attached after the snapshot"
             yield Obstacle(why, Need.HOST_PATH, (key,), fix)
