@@ -411,3 +411,17 @@ def test_zfs_commands_for_one_volume_do_not_load_other_datasets(zfs: Zfs, store:
         f"destroy -r {DISK}-old",
     ):
         assert zfs(*command.split())[0] == 0
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change the owner of a file")
+def test_snapshots_and_streams_keep_the_file_owners_of_an_unprivileged_container(tmp_path: Path) -> None:
+    (volume := tmp_path / "volume").mkdir()
+    (volume / "file").write_text("data")
+    os.chown(volume / "file", 1234, 1235)
+
+    content.restore(volume, tmp_path / "restored")
+    content.pack(volume, stream := io.BytesIO())
+    content.unpack(io.BytesIO(stream.getvalue()), tmp_path / "received")
+
+    copies = [(tmp_path / name / "file").stat() for name in ("restored", "received")]
+    assert [(status.st_uid, status.st_gid) for status in copies] == [(1234, 1235)] * 2
