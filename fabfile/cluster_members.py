@@ -180,6 +180,7 @@ def reset(c):
 
 @fleet(
     pins_host_keys=True,
+    is_harmless=lambda arguments: not arguments["qnetd"],
     positional=("node",),
     connects=False,
     help={

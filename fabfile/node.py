@@ -135,6 +135,7 @@ def evidence(c, confirm="", reason=""):
 
 @fleet(
     positional=("node", "action"),
+    is_harmless=lambda arguments: arguments["action"] == "status",
     targets=Targets.ONE,
     iterable=("accept",),
     help={

@@ -94,7 +94,7 @@ def print_(c, name, set, accept, language=""):
     return printable_runbook(c.fleet, name, settings=set, language=language, accept=accept)
 
 
-@fleet(positional=("name",), connects=False, help=dict(_NAME))
+@fleet(positional=("name",), connects=False, is_harmless=lambda _arguments: True, help=dict(_NAME))
 def lint(c, name=""):
     """Check runbooks for errors.
 

@@ -150,6 +150,7 @@ class _Tool:
         self._command = command
         state = str(lab.hosts_toml.parent / "operator")
         self._environment = os.environ | {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": state}
+        self._environment.pop("PVEFLEET_READ_ONLY", None)  # The demo changes only its own lab.
 
     def _run(self, *argv: str, quiet: bool) -> subprocess.CompletedProcess[bytes]:
         return subprocess.run([*self._command, *argv], env=self._environment, capture_output=quiet, check=False)

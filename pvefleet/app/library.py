@@ -15,6 +15,7 @@ from pvefleet.app.context import FleetContext
 from pvefleet.app.fleet_builder import Selection, fleet_for_task
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.parse_errors import unknown_command_error
+from pvefleet.app.read_only import require_allowed
 from pvefleet.app.scope import Targets, with_default_cluster
 from pvefleet.app.task import dispatch_change
 from pvefleet.app.task_definition import TaskDefinition, validate_arguments
@@ -59,6 +60,7 @@ def call_task(
     arguments = _arguments(task, options)
     fleet = _fleet(task, cluster, nodes)
     try:
+        require_allowed(task, fleet, arguments, plan=change is not None and change.plan)
         result = task.body(FleetContext(Config(lazy=True), fleet, ChildCommands(tasks)), **arguments)
         if change is not None:
             change = replace(change, unattended=task.unattended, schedule=arguments.get("label") or "")

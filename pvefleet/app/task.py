@@ -12,6 +12,7 @@ from invoke.exceptions import Exit
 
 from pvefleet.app.error_output import report_error
 from pvefleet.app.hangup import hangup_as_interrupt
+from pvefleet.app.read_only import require_allowed
 from pvefleet.app.scope import CLUSTER_VARIABLE
 from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, join_with_or, validate_arguments
 from pvefleet.core.advice import pvefleet_step
@@ -69,9 +70,11 @@ class FleetTask(TaskDefinition):
             {name: kwargs.pop(name, None) for name in ("plan", "yes", "confirm", "accept")} if self.changes else None
         )
 
+        plan_only = bool((options or kwargs).get("plan"))
         reports: list[Any] = []
 
         def body() -> Any:
+            require_allowed(self, context.fleet, kwargs, plan=plan_only)
             if self.needs_cluster:
                 from pvefleet.app.standalone import require_cluster
 
@@ -81,7 +84,6 @@ class FleetTask(TaskDefinition):
             reports[:] = [result]
             return result
 
-        plan_only = bool((options or kwargs).get("plan"))
         quiet = self.unattended and not plan_only and not context.as_json
         with_progress = body if quiet or context.as_json else with_poll_progress(body, context.fleet)
         with hangup_as_interrupt():

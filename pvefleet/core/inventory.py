@@ -275,6 +275,7 @@ class ClusterEntry:
     nodes: tuple[NodeEntry, ...]
     policy: Policy = field(default_factory=Policy)
     standby: tuple[Standby, ...] = ()
+    read_only: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -83,6 +83,7 @@ class ClusterTable:
 
     nodes: dict[str, NodeTable]
     default: bool = False
+    read_only: bool = False
     user: str | None = None
     port: int | None = None
     identity: str | None = None

@@ -192,7 +192,8 @@ class _Builder:
         pve_names = names_in_cluster([node.pve_name for node in nodes])
         nodes = tuple(replace(node, pve_name=pve_name) for node, pve_name in zip(nodes, pve_names, strict=True))
         standby = tuple(self._standby(name, source) for source in table.standby)
-        return ClusterEntry(name, table.default, nodes, replace(table.policy, snapshots=table.snapshots), standby)
+        policy = replace(table.policy, snapshots=table.snapshots)
+        return ClusterEntry(name, table.default, nodes, policy, standby, table.read_only)
 
     def _standby(self, cluster: str, source: str) -> Standby:
         table, keys = self._table.clusters[cluster].standby[source], ("clusters", cluster, "standby", source)

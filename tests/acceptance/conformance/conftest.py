@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from pvefleet.app.read_only import how_to_allow_changes
 from pvefleet.core.errors import PvefleetError
 from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.inventory import load_inventory
@@ -39,12 +40,15 @@ def pytest_configure(config: pytest.Config) -> None:
 def cluster(pytestconfig: pytest.Config) -> Cluster:
     """The cluster that pvefleet's commands act on without ``-H``."""
     try:
-        clusters = load_inventory(require_hosts_toml(current_environment())).clusters
+        inventory = load_inventory(require_hosts_toml(current_environment()))
+        clusters = inventory.clusters
         entry = next((entry for entry in clusters if entry.default or len(clusters) == 1), None)
         if entry is None:
             pytest.exit("set default = true for the cluster under test in hosts.toml", _USAGE)
         if (typed := pytestconfig.getoption("change_cluster")) not in ("", entry.name):
             pytest.exit(f"refused: the default cluster in hosts.toml is not {typed}", _REFUSED)
+        if typed and (remedy := how_to_allow_changes(current_environment(), inventory, entry.name)):
+            pytest.exit(f"refused: the cluster is read-only; to allow changes, {remedy}", _REFUSED)
         cluster = Cluster(entry)
         _TABLE.versions = [node.version for node in cluster.nodes]
     except PvefleetError as error:
