@@ -48,7 +48,7 @@ def list_(c):
     return replication_list(c.fleet.facts(REPLICATION))
 
 
-@fleet(reads=True, local=True, help={"job": "Show the full log of this job, such as 100-0."})
+@fleet(reads=True, local=True, positional=("job",), help={"job": "Show the full log of this job, such as 100-0."})
 def log(c, job=""):
     """Show the log of each job's last run.
 
@@ -57,7 +57,7 @@ def log(c, job=""):
     in the node's time zone.
     Exit codes: 0 shown, 2 no such job, 11 the source node could not be read.
 
-      pvefleet replication.log --job 100-0
+      pvefleet replication.log 100-0
     """
     from pvefleet.replication.report_command import read_log
 

@@ -37,6 +37,7 @@ def list_(c, guests="@all"):
     single_node=True,
     scheduled=True,
     positional=("guests", "name"),
+    aliases={"ram": "vmstate"},
     help={
         "guests": "Select guests, as for snapshot.list: 100,200-220,web*,@tag-X,-@node-Y.",
         "name": "The snapshot name, or auto to generate a name with a timestamp.",
@@ -250,17 +251,18 @@ def unlock(c, guest):
     positional=("guest", "name"),
     help={
         "guest": "The guest's VMID or name.",
-        "name": "The snapshot name.",
+        "name": "The snapshot name; default: current, the guest's present configuration.",
         "diff": "Show what a rollback to the snapshot would change.",
     },
 )
-def config(c, guest, name, diff=False):
-    """Show a guest's configuration in a snapshot.
+def config(c, guest, name="current", diff=False):
+    """Show a guest's or a snapshot's configuration.
 
     Reads the guest's configuration file, so it needs neither the API, quorum nor
     the guest's own node.
     Exit codes: 0 shown, 2 no such guest or snapshot.
 
+      pvefleet snapshot.config 100 current
       pvefleet snapshot.config 100 before-upgrade --diff
     """
     from pvefleet.facts.guests.configs import GUEST_CONFIGS

@@ -10,7 +10,6 @@ import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
@@ -47,7 +46,9 @@ class ChildCommands:
 
         task, *_ = tokens or [""]
         if task not in self.tasks.task_names:
-            similar = get_close_matches(task, self.tasks.task_names, 1)
+            from pvefleet.app.guesses.suggestions import similar_commands
+
+            similar = similar_commands(task.split(".", 1), self.tasks)
             raise UsageError(f"unknown command {task!r}" + (f": did you mean {similar[0]}?" if similar else ""))
         try:
             contexts = parser_for(tokens, self.tasks).parse_argv(

@@ -55,6 +55,7 @@ class TaskTokens:
         self.positional_arguments = [argument for argument in task_arguments if argument.positional]
         self.options = {to_flag(name): argument for argument in (*core, *task_arguments) for name in argument.names}
         self.accepts_value = False
+        self._follows_switch = False
         self._rest: list[str] = []
         self._needs_placeholders = False
         self.has_unknown_option = False
@@ -62,6 +63,7 @@ class TaskTokens:
     def consume(self, token: str) -> None:
         """Consume the next token."""
         accepts_value, self.accepts_value = self.accepts_value, False
+        follows_switch, self._follows_switch = self._follows_switch, False
         if accepts_value and (token == "-" or not token.startswith("-")):
             self._rest[-1] = token
             return
@@ -70,6 +72,11 @@ class TaskTokens:
             self.pending_option = None
         elif token.startswith("-"):
             self._consume_option(token)
+        elif follows_switch and token in ("0", "1") and self.next_argument is None:
+            # Proxmox's commands write a switch as `--vmstate 1`.
+            if token == "0":
+                self._rest.pop()
+            return
         elif self.task:
             self.positionals.append(token)
             return
@@ -87,7 +94,7 @@ class TaskTokens:
         if option is None or option.name == "help":
             self._needs_placeholders = True
         elif not option.takes_value:
-            return
+            self._follows_switch = self.task is not None and option.name != "plan"
         elif equals:
             self.option_values[str(option.name)] = value
         elif not option.optional:
@@ -163,18 +170,22 @@ def with_task_first(tokens: Sequence[str], tasks: Collection, core: Sequence[Arg
 
     Tokens that name no task are returned unchanged.
     """
-    interpretations = [
-        (TaskTokens(name, tasks[name], core), options, rest) for name, options, rest in _task_candidates(tokens, tasks)
-    ]
-    possible = [
-        interpretation for interpretation in interpretations if _are_options(interpretation[1], interpretation[0])
-    ]
-    # An option's value may look like a command. Prefer the task that has all the options that precede it.
-    possible.sort(key=lambda interpretation: interpretation[0].has_unknown_option)
-    if not possible:
-        return list(tokens)
-    typed, options, rest = possible[0]
-    return [typed.name, *options, *rest]
+    # Aliases come last, so that they never hide a task, such as one from the operator's own fabfile.
+    for candidates in (_task_candidates(tokens, tasks), _alias_candidates(tokens, tasks)):
+        readings = [(TaskTokens(name, tasks[name], core), options, rest) for name, options, rest in candidates]
+        if possible := [(typed, options, rest) for typed, options, rest in readings if _are_options(options, typed)]:
+            # An option's value may look like a command. Prefer the task that has all the options that precede it.
+            typed, options, rest = min(possible, key=lambda reading: reading[0].has_unknown_option)
+            return [typed.name, *options, *rest]
+    return list(tokens)
+
+
+def _alias_candidates(tokens: Sequence[str], tasks: Collection) -> Iterator[tuple[str, list[str], Sequence[str]]]:
+    from pvefleet.app.guesses.aliases import resolve_alias
+
+    for index in range(len(tokens)):
+        if alias := resolve_alias(tokens[index:], tasks):
+            yield alias[0], list(tokens[:index]), alias[1]
 
 
 def _task_candidates(tokens: Sequence[str], tasks: Collection) -> Iterator[tuple[str, list[str], Sequence[str]]]:

@@ -9,6 +9,8 @@ from invoke import Collection
 from invoke.util import helpline
 
 from pvefleet.app.command_line import HELP, SHORT_NAMES
+from pvefleet.app.guesses.topics import TOPICS
+from pvefleet.app.task_list import tasks_by_group
 from pvefleet.core.errors import EXIT_CODE_MEANINGS, ExitCode
 
 _FIRST_COMMANDS = ("cluster.discover", "status", "emergency", "explain", "demo")
@@ -33,11 +35,14 @@ _OPTIONS = (
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """A group of commands: its name, its description and the second word of each command."""
+    """A group of commands: its name, its description, and the second word of each command by purpose.
+
+    The first purpose has no name and holds the everyday commands.
+    """
 
     name: str
     description: str
-    verbs: tuple[str, ...]
+    verbs: tuple[tuple[str, tuple[str, ...]], ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,7 @@ class OverviewReport:
         first_commands: the commands that a new user needs first, each with its description.
         subjects: the groups of commands.
         other_commands: the remaining commands that belong to no group.
+        topics: the subjects without a command of their own, each with the command line that shows it.
         options: the options that most commands accept.
         exit_codes: each exit code with its meaning.
         exit_code: 0.
@@ -56,6 +62,7 @@ class OverviewReport:
     first_commands: tuple[tuple[str, str], ...]
     subjects: tuple[Subject, ...]
     other_commands: tuple[tuple[str, str], ...]
+    topics: tuple[tuple[str, str], ...]
     options: tuple[tuple[str, str], ...]
     exit_codes: tuple[tuple[str, str], ...]
     exit_code: ExitCode = ExitCode.OK
@@ -68,8 +75,19 @@ def overview(tasks: Collection, core_options: Names[str]) -> OverviewReport:
     groups = [(name, tasks.collections[name]) for name in _SUBJECT_ORDER if name in tasks.collections]
     return OverviewReport(
         tuple((name, helpline(tasks[task]) or "") for name, task in first if task in tasks.task_names),
-        tuple(Subject(name, helpline(group) or "", tuple(sorted(group.task_names))) for name, group in groups),
+        tuple(Subject(name, helpline(group) or "", _verbs_by_purpose(tasks, name)) for name, group in groups),
         (*other, (HELP, "Show the help of a command or a subject.")),
+        tuple((topic.title, topic.command) for topic in TOPICS),
         tuple((flags, text) for name, flags, text in _OPTIONS if not name or name in core_options),
         tuple((str(int(code)), meaning) for code, meaning in EXIT_CODE_MEANINGS.items()),
+    )
+
+
+def _verbs_by_purpose(tasks: Collection, noun: str) -> tuple[tuple[str, tuple[str, ...]], ...]:
+    if noun == "lab":  # Few operators need these commands, and `help lab` lists them.
+        return ()
+    return tuple(
+        ("" if purpose == noun else purpose, verbs)
+        for purpose, names in tasks_by_group(tasks).items()
+        if (verbs := tuple(name.removeprefix(f"{noun}.") for name in names if name.startswith(f"{noun}.")))
     )

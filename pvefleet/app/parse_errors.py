@@ -5,15 +5,20 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from difflib import get_close_matches
+from itertools import takewhile
 
 from invoke import Collection
 from invoke.exceptions import ParseError
+from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext, to_flag
 
-from pvefleet.app.command_line import HELP, SHORT_NAMES, is_documented
+from pvefleet.app.command_line import HELP, is_documented
+from pvefleet.app.guesses.native import native_hint
+from pvefleet.app.guesses.suggestions import similar_commands
+from pvefleet.app.guesses.topics import TOPICS
 from pvefleet.app.task_definition import TaskDefinition, usage_line
 from pvefleet.app.task_list import tasks_by_group
-from pvefleet.core.advice import NextStep, pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 
@@ -48,24 +53,35 @@ def explain_parse_error(
     if missing := _MISSING_VALUE.fullmatch(str(error)):
         return UsageError(f"option {to_flag(missing[1])} requires a value", hint=show_help)
     if name and (arguments := context.missing_positional_args):
-        task = tasks[name]
-        hint = f"usage: {PROGRAM} {usage_line(task)}" if isinstance(task, TaskDefinition) else show_help
-        return UsageError(f"{name} requires {' and '.join(str(item.name).upper() for item in arguments)}", hint=hint)
+        if isinstance(task := tasks[name], TaskDefinition):
+            return _missing_arguments_error(task, arguments)
+        return UsageError(
+            f"{name} requires {' and '.join(str(item.name).upper() for item in arguments)}", hint=show_help
+        )
     return UsageError(str(error), hint=show_help)
 
 
+def _missing_arguments_error(task: TaskDefinition, arguments: Sequence[Argument]) -> UsageError:
+    names = {str(argument.name).upper(): argument.help for argument in arguments}
+    meanings = [remark(f"{name} - {text}") for name, text in names.items() if text]
+    usage = pvefleet_step("usage", f"{PROGRAM} {usage_line(task)}")
+    return UsageError(f"{task.path} requires {' and '.join(names)}", hint=(*meanings, usage))
+
+
 def unknown_command_error(tokens: Sequence[str], tasks: Collection) -> UsageError:
-    """Return the error for *tokens* that start with no command, with the most similar commands as a hint."""
-    groups = tasks_by_group(tasks)
-    typed = list(tokens[:2]) if tokens[0] in groups and tokens[1:] and not tokens[1].startswith("-") else [tokens[0]]
+    """Return the error for *tokens* that start with no command, with the command that was probably meant as a hint."""
+    if hint := native_hint(tokens):
+        return UsageError(f"{tokens[0]} is a native command of the nodes", hint=hint)
+    typed = [tokens[0], *takewhile(lambda token: token[:1].isalpha(), tokens[1:3])]
+    words, groups = [*typed[0].lower().split(".", 1), *typed[1:]], tasks_by_group(tasks)
     if len(typed) == 1 and typed[0] in groups:
         return UsageError(f"{typed[0]} is a group of commands", hint=_list_commands(typed[0]))
-    same_verb = [name for name in tasks.task_names if name.partition(".")[2] == "-".join(typed)]
-    known = [*tasks.task_names, *groups, *SHORT_NAMES, HELP]
-    similar = same_verb or get_close_matches(".".join(typed), [name for name in known if name != tokens[0]], 1, 0.7)
-    listing = _list_commands(tokens[0] if tokens[0] in groups else "")
-    hint = f"did you mean {' or '.join(sorted(similar))}?" if similar else listing
-    return UsageError(f"unknown command {' '.join(typed)!r}", hint=hint)
+    message = f"unknown command {' '.join(typed[: 1 if '.' in typed[0] else 2])!r}"
+    if topic := next((topic for topic in TOPICS if set(topic.words) & set(words[:2])), None):
+        return UsageError(message, hint=pvefleet_step(f"for {topic.title}", f"{PROGRAM} {topic.command}"))
+    if similar := similar_commands(words, tasks):
+        return UsageError(message, hint=f"did you mean {' or '.join(similar)}?")
+    return UsageError(message, hint=_list_commands(words[0] if words[0] in groups else ""))
 
 
 def _list_commands(group: str = "") -> NextStep:

@@ -8,13 +8,15 @@ from collections.abc import Iterator, Sequence
 from parsers.guest_conf import Options
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.unread_sources import require_read
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.selection import select_single_guest
 from pvefleet.snapshots.report import SnapshotConfigReport
 
+CURRENT = "current"
+"""The name that Proxmox VE reserves for a guest's present state."""
 _NOT_RESTORED = re.compile(
     r"snaptime|parent|snapstate|vmstate|running(?:machine|cpu|-nets-host-mtu)|lock|digest|unused[0-9]+"
 )
@@ -28,6 +30,12 @@ def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool
     snapshot = (
         next((candidate for candidate in guest.conf.snapshots if candidate.name == name), None) if guest.conf else None
     )
+    header = cluster_name(facts), guest.vmid, guest.node, name
+    if guest.conf and name == CURRENT and snapshot is None:
+        if diff:
+            raise UsageError("--diff requires a snapshot name", hint=suggest(f"{PROGRAM} snapshot.list {guest.vmid}"))
+        options = sorted((key, "**********" if key == "cipassword" else value) for key, value in guest.conf.options)
+        return SnapshotConfigReport(*header, tuple(options), None, facts.taken_at)
     if guest.conf is None or snapshot is None:
         reason = "the configuration could not be read" if guest.conf is None else f"there is no snapshot named {name}"
         raise UsageError(
@@ -35,7 +43,6 @@ def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool
         )
     saved_settings = restored_options(snapshot.options)
     changes = tuple(diff_options(restored_options(guest.conf.options), saved_settings)) if diff else None
-    header = cluster_name(facts), guest.vmid, guest.node, name
     return SnapshotConfigReport(*header, tuple(saved_settings), changes, facts.taken_at)
 
 

@@ -8,6 +8,7 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.formatting import compact_size, count, span
+from pvefleet.snapshots.config import CURRENT
 from pvefleet.snapshots.report import (
     GuestSnapshots,
     ListedSnapshot,
@@ -74,7 +75,8 @@ def print_snapshot_list(report: SnapshotListReport, console: Console) -> None:
 
 def print_snapshot_config(report: SnapshotConfigReport, console: Console) -> None:
     """Print the options as the native command does, or the changes that a rollback would make."""
-    console.print(Text(f"guest {report.vmid} on {report.node}, snapshot {report.snapshot}", "title"))
+    state = "current configuration" if report.snapshot == CURRENT else f"snapshot {report.snapshot}"
+    console.print(Text(f"guest {report.vmid} on {report.node}, {state}", "title"))
     if report.diff is None:
         for key, value in report.options:
             console.print(f"{key}: {value}")

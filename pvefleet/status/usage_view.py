@@ -16,6 +16,7 @@ USAGE_COLUMNS = (
     Column("ROOT DISK", shrink_order=1, hide_if_cut=True),
     Column("FULLEST STORAGE"),
 )
+STORAGE_COLUMNS = (Column("NODE"), Column("STORAGE"), Column("USED"))
 _UNKNOWN = ("?", "unseen")
 
 

@@ -16,7 +16,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.ha.view import ha_summary_text
 from pvefleet.replication.view import summary_line
 from pvefleet.status.report import LinksReport, NodeRow, NodesReport, NodeState, StatusReport
-from pvefleet.status.usage_view import USAGE_COLUMNS, usage_cells
+from pvefleet.status.usage_view import STORAGE_COLUMNS, USAGE_COLUMNS, storage_cells, usage_cells
 from pvefleet.views.console import print_advice, shows_all_columns
 from pvefleet.views.heading import Line, print_heading, print_report_findings, qdevice_state, qdevice_text, quorum_lines
 from pvefleet.views.links import print_link_list, print_link_matrix
@@ -57,6 +57,9 @@ def print_status(report: StatusReport, console: Console) -> None:
     if report.usage:
         console.print()
         print_rows(USAGE_COLUMNS, [usage_cells(row) for row in report.usage], console)
+        if shows_all_columns(console) and (storages := storage_cells(report.usage)):
+            console.print()
+            print_rows(STORAGE_COLUMNS, storages, console)
     if report.links and (shows_all_columns(console) or not _links_are_healthy(report)):
         console.print()
         print_link_matrix(report.links, [node.name for node in report.nodes], console)

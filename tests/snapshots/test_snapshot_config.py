@@ -54,6 +54,14 @@ def test_the_snapshot_config_diff_shows_what_a_rollback_would_change(world: Worl
     )
 
 
+def test_snapshot_config_shows_the_present_configuration_under_the_name_current(world: World) -> None:
+    options = dict(snapshot_config(world.guest_facts(), "100", "current", diff=False).options)
+
+    assert (options["cores"], "net0" in options, "scsi1" in options) == ("4", True, False)
+    with pytest.raises(UsageError, match="--diff requires a snapshot name"):
+        snapshot_config(world.guest_facts(), "100", "current", diff=True)
+
+
 def test_snapshot_config_raises_a_usage_error_for_an_unknown_snapshot(world: World) -> None:
     with pytest.raises(UsageError, match="guest 100: there is no snapshot named after"):
         snapshot_config(world.guest_facts(), "100", "after", diff=False)

@@ -39,9 +39,13 @@ def print_overview(report: OverviewReport, console: Console) -> None:
     width = max(len(subject.name) for subject in report.subjects)
     for subject in report.subjects:
         print_labeled(f"  {subject.name:<{width}}  ", "hint", Text(subject.description), console)
-        print_labeled(" " * (width + 6), "hint", Text(", ".join(subject.verbs), "hint"), console)
+        for purpose, verbs in subject.verbs:
+            lead = " " * (width + 6) + (purpose and f"{purpose}: ")
+            print_labeled(lead, "unseen", Text(", ".join(verbs), "hint"), console)
     console.print(Text("\nOther commands:", "title"))
     _print_definitions(console, report.other_commands)
+    console.print(Text("Where to find:", "title"))
+    _print_definitions(console, report.topics)
     console.print(Text("Common options:", "title"))
     _print_definitions(console, report.options)
     console.print(Text("Exit codes:", "title"))

@@ -1,0 +1,82 @@
+"""Other names for reports, such as ``vm list``. A change has no alias, and the help lists no alias."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from invoke import Collection
+
+LOOKING_VERBS = ("list", "ls", "show", "status", "state", "get", "describe", "info", "view", "inspect")
+
+_NOUNS = {
+    "guest": "guests vm vms ct cts container containers lxc",
+    "node": "nodes host hosts",
+    "cluster": "clusters",
+    "replication": "replications repl replica replicas",
+    "snapshot": "snapshots snap",
+    "runbook": "runbooks",
+    "run": "runs",
+    "backup": "backups",
+    "cert": "certs certificate certificates",
+    "link": "links",
+    "log": "logs",
+}
+NOUNS = {word: noun for noun, synonyms in _NOUNS.items() for word in (noun, *synonyms.split())}
+"""The noun that each word stands for."""
+
+REPORTS = {
+    "guest": "guest.list",
+    "node": "cluster.nodes",
+    "cluster": "cluster.status",
+    "quorum": "cluster.status",
+    "corosync": "cluster.corosync",
+    "qdevice": "cluster.qdevice-status",
+    "ha": "ha.status",
+    "replication": "replication.status",
+    "snapshot": "snapshot.list",
+    "runbook": "runbook.list",
+    "run": "run.list",
+    "backup": "guest.backups",
+    "cert": "cluster.certs",
+    "link": "cluster.links",
+    "log": "cluster.logs",
+}
+"""The report that shows each noun."""
+
+_ALIASES = {
+    "check": "cluster.check",
+    "doctor": "cluster.check",
+    "health": "cluster.check",
+    "logs": "cluster.logs",
+    "cluster.health": "cluster.check",
+    "cluster.quorum": "cluster.status",
+    "guest.config": "snapshot.config",
+    "guest.snapshots": "snapshot.list",
+    "node.logs": "cluster.logs",
+    "replication.logs": "replication.log",
+}
+
+
+def is_report(name: str, tasks: Collection) -> bool:
+    """Check that the task *name* exists and changes nothing."""
+    return name in tasks.task_names and getattr(tasks[name], "read_only", False)
+
+
+def report_for(noun: str, verb: str, tasks: Collection) -> str:
+    """Return the report that a noun and a verb ask for, or an empty text."""
+    noun = NOUNS.get(noun, noun)
+    names = (f"{noun}.{verb}", _ALIASES.get(f"{noun}.{verb}"), REPORTS.get(noun) if verb in LOOKING_VERBS else None)
+    return next((name for name in names if name and is_report(name, tasks)), "")
+
+
+def resolve_alias(tokens: Sequence[str], tasks: Collection) -> tuple[str, Sequence[str]] | None:
+    """Return the report whose alias *tokens* start with and the remaining tokens, or None."""
+    first, dot, second = tokens[0].partition(".")
+    if not dot:
+        second = "".join(tokens[1:2])
+    if name := report_for(first, second, tasks) or report_for(second, first, tasks):
+        return name, tokens[1 if dot else 2 :]
+    # A plural lists its items, unless a verb follows: `snapshots delete` is not a report.
+    is_listing = first.endswith("s") and not second[:1].isalpha()
+    name = _ALIASES.get(tokens[0]) or (report_for(tokens[0], "list", tasks) if is_listing else "")
+    return (name, tokens[1:]) if is_report(name, tasks) else None
