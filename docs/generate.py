@@ -1,4 +1,4 @@
-"""Generate the command and finding references, the JSON schemas, the translations and the marked blocks of pages.
+"""Generate the command and finding references, the man page, the JSON schemas, the translations and marked blocks.
 
 Run ``.venv/bin/inv docs`` or ``python -m docs.generate``. With ``--check``, outdated files are listed but not written.
 """
@@ -69,6 +69,7 @@ from pvefleet.views.json_output import VERSION
 from pvefleet.views.translation import LOCALE
 from pvefleet.wizards.cluster_report import WizardReport
 from pvefleet.wizards.ha_report import HaWizardReport
+from setup.man_page import man_page
 from tests.support.report_output import present
 
 DOCS = Path(__file__).resolve().parent
@@ -232,6 +233,7 @@ def files() -> dict[Path, str]:
     made = {DOCS / "schemas" / f"{command}.json": schema(command) for command in REPORTS}
     return made | {
         DOCS / "commands.md": commands(),
+        DOCS / "pvefleet.1": man_page(),
         DOCS / "findings.md": findings(),
         **{page: with_generated_blocks(page) for page in _PAGES_WITH_BLOCKS},
     }

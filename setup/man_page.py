@@ -1,4 +1,4 @@
-"""Generate the manual page of the single file from the help of its tasks."""
+"""Generate the manual page from the help of the tasks."""
 
 import re
 from collections import Counter
@@ -19,13 +19,21 @@ pvefleet runs the native commands on every node of a Proxmox VE cluster, compare
 wrong and what to run next. It works without the web interface, the API or quorum. Every change shows a plan first, is
 verified afterwards, and can be resumed if it is interrupted.
 
-Run it as root on a node. It finds the other nodes in corosync.conf and logs in with root's SSH key.
+On a workstation, cluster.discover creates hosts.toml, the list of nodes. On a node, run the single file or the Debian
+package as root: pvefleet then finds the other nodes in corosync.conf and logs in with root's SSH key.
 
   pvefleet cluster.status
   pvefleet node.drain pve02 --plan
   pvefleet explain NOD-E-0001
 """
+_VARIABLES = (
+    ("PVEFLEET_HOSTS", "The path of hosts.toml."),
+    ("PVEFLEET_CLUSTER", "The cluster to use when no node is named."),
+    ("PVEFLEET_STATE", "The directory for local run journals."),
+    ("PVEFLEET_READ_ONLY", "If set to 1, only reports and plans are allowed."),
+)
 _FILES = (
+    ("~/.config/pvefleet/hosts.toml", "The clusters and their nodes, on a workstation."),
     ("/usr/bin/pvefleet", "The program, as installed by the Debian package."),
     (
         "/usr/local/sbin/pvefleet",
@@ -37,7 +45,7 @@ _FILES = (
 )
 
 
-def man_page(date: str) -> str:
+def man_page(date: str = "") -> str:
     """Return pvefleet(1) as roff."""
     main_help = overview(ns, _CORE_OPTIONS)
     tasks = [task_help(ns[context.name], context) for context in sorted(ns.to_contexts(), key=lambda task: task.name)]
@@ -46,7 +54,7 @@ def man_page(date: str) -> str:
     common_flags = {flags.split()[0] for flags, _ in common}
     lines = [
         ".nr HY 0",
-        f'.TH PVEFLEET 1 {date} "pvefleet {VERSION}" "User Commands"',
+        f'.TH PVEFLEET 1 "{date}" "pvefleet {VERSION}" "User Commands"',
         ".nh",
         ".ad l",
         ".SH NAME",
@@ -64,6 +72,8 @@ def man_page(date: str) -> str:
         *(line for task in tasks for line in _command(task, common)),
         '.SH "EXIT STATUS"',
         *_definitions(main_help.exit_codes),
+        ".SH ENVIRONMENT",
+        *_definitions(_VARIABLES),
         ".SH FILES",
         *_definitions(_FILES),
         '.SH "SEE ALSO"',

@@ -77,6 +77,7 @@ def test_wheel_installs_pvefleet_as_its_only_top_level_package(wheel_file: Path)
     assert {name.partition("/")[0] for name in names} == {
         "pvefleet",
         f"pvefleet-{wheel_file.name.split('-')[1]}.dist-info",
+        f"pvefleet-{wheel_file.name.split('-')[1]}.data",
     }
     bundled = {name.split("/")[2] for name in names if name.startswith("pvefleet/_bundled/")}
     assert bundled == {"fabfile", "lab", "parsers", "runbooks", "schemas", "setup", "tests"}
@@ -199,6 +200,10 @@ def test_wheel_built_from_the_sdist_has_the_same_files_as_one_from_the_checkout(
         assert {member.filename: member.CRC for member in rebuilt.infolist()} == {
             member.filename: member.CRC for member in original.infolist()
         }
+
+
+def test_wheel_installs_the_man_page(python: Path) -> None:
+    assert '.SS "cluster.status"' in (python.parents[1] / "share/man/man1/pvefleet.1").read_text()
 
 
 def test_an_editable_installation_runs_the_checkout(tmp_path: Path) -> None:
