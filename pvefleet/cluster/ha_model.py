@@ -177,6 +177,17 @@ def build_ha_model(facts: ClusterFacts) -> HaModel:
     )
 
 
+@cached_per_facts
+def ha_model_for_forecast(facts: ClusterFacts) -> HaModel:
+    """Return the HA model. For a saved configuration, assume an active CRM, and online nodes unless it knew better."""
+    ha, peers = build_ha_model(facts), membership(facts).peers
+    if not (facts.is_config_only and peers):
+        return ha
+    # A CRM without resources stops updating its status.
+    states = ha.node_states if ha.services else {}
+    return replace(ha, manager_age=0.0, node_states={peer.name: states.get(peer.name, "online") for peer in peers})
+
+
 def _source_node(facts: ClusterFacts, members: Membership) -> NodeFacts | None:
     """Return the first node on which the HA files were read, preferring the quorate partition."""
     ranked = [name for part in members.partitions for name in part.viewers]

@@ -17,7 +17,9 @@ from pvefleet.cluster.unread_sources import merge_timeouts, timeout_findings
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.backups import BACKUP_AGE_UNKNOWN
 from pvefleet.findings.config import AUTHKEYS_DIFFER, CONF_COPIES_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER
+from pvefleet.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.findings.links import LINK_DOWN
 from pvefleet.findings.node import UNREACHABLE_BUT_MEMBER
 from pvefleet.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED
@@ -28,8 +30,11 @@ from pvefleet.findings.quorum import (
     QDEVICE_NOT_CONNECTED,
     QDEVICE_NOT_RUNNING,
 )
+from pvefleet.findings.replication import REPLICATION_STATE_UNKNOWN
 
 _SEVERITY_ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
+_UNREAD_STATE = (SOURCE_NOT_RECORDED, BACKUP_AGE_UNKNOWN, REPLICATION_STATE_UNKNOWN, STORAGE_SNAPSHOTS_UNREAD)
+"""Findings that only say that live state was not read. For a saved configuration, one finding replaces them all."""
 
 
 class CommonFields(TypedDict):
@@ -65,6 +70,8 @@ def common_fields(
     complete = with_advice_facts(facts)
     explained = adjust_for_overload(facts, explain_stopped_services(complete, tuple(merge_timeouts(findings))))
     adjusted = [with_caution(complete, with_prerequisite(complete, finding)) for finding in explained]
+    if facts.is_config_only and any(finding.code in _UNREAD_STATE for finding in adjusted):
+        adjusted = [*(finding for finding in adjusted if finding.code not in _UNREAD_STATE), live_state_finding(facts)]
     ordered = sort_by_severity(_merge_missing_data((*_not_recorded_findings(facts), *in_repair_order(adjusted))))
     nodes_read = len(facts.responding_nodes) if nodes_read is None else nodes_read
     codes = {(finding.code, finding.subject) for finding in ordered}
@@ -83,6 +90,20 @@ def common_fields(
             ordered, nodes_read, unparsable or any(finding.code == OUTPUT_UNPARSABLE for finding in ordered)
         ),
     }
+
+
+def live_state_finding(facts: ClusterFacts) -> Finding:
+    """Return the finding that says what a backup or a copy of /etc/pve cannot show."""
+    has_guest_list = any(node.guests_owned.value for node in facts.nodes)
+    unknown = (
+        *(() if has_guest_list else ("guests and HA, because the copy has no nodes directory (copy with cp -r)",)),
+        "quorum, links, services, versions, certificates and the firewall",
+        "which guests and tasks are running",
+        "the disks, storages, memory, CPUs and bridges of the nodes",
+        "whether replicas and backups exist, and how old they are",
+    )
+    message = "only the configuration was checked; the live state is unknown"
+    return SOURCE_NOT_RECORDED.finding("file", message, [f"not checked: {subject}" for subject in unknown])
 
 
 def _not_recorded_findings(facts: ClusterFacts) -> Iterator[Finding]:

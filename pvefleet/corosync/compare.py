@@ -16,7 +16,7 @@ from pvefleet.cluster.membership import Membership, in_no_cluster, membership, n
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.report_fields import common_fields
+from pvefleet.cluster.report_fields import common_fields, live_state_finding
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.contents import Database, LastWrite
@@ -98,6 +98,7 @@ def compare_report(facts: ClusterFacts) -> CompareReport:
     shown = tuple(_side_row(side, sides[0]) for side in sides)
     findings = [
         *_findings(sides, shown),
+        *([live_state_finding(facts)] if facts.is_config_only else []),
         *([] if facts.here else unreachable_node_findings(facts, members)),
         *_unanswered(facts),
     ]

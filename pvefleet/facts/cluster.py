@@ -180,6 +180,7 @@ class RawFacts:
     not_recorded: tuple[str, ...] = ()
     advice_sections: frozenset[Section] | None = None
     """Those of *sections* that were read only for advice; None if the poll was not made for a report."""
+    is_config_only: bool = False
 
 
 def poll_nodes(
@@ -225,6 +226,7 @@ def assemble(raw_facts: RawFacts) -> ClusterFacts:
         raw_facts.clock_limit,
         raw_facts.here,
         not_recorded=raw_facts.not_recorded,
+        is_config_only=raw_facts.is_config_only,
     )
 
 

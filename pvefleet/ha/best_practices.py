@@ -256,6 +256,7 @@ def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]
         enabled_on = frozenset(aliases.get(node, node) for node in storage.nodes) or needed_on
         if left_out := needed_on - enabled_on:
             nodes = [*storage.nodes, *(node.pve_name for node in facts.nodes if node.name in left_out)]
+            nodes += sorted(left_out.difference(aliases.values()))
             fix = (
                 manual_step(
                     "exclude them with a strict node affinity rule", condition="If those nodes cannot reach the storage"

@@ -247,8 +247,10 @@ def manager_state(view: HaModel) -> ManagerState:
     """Return the state of the CRM master, judged by its last status update."""
     if view.manager is None:
         return ManagerState.UNKNOWN
-    if view.manager.master_node is None or view.manager_age is None:
+    if view.manager.master_node is None:
         return ManagerState.NONE
+    if view.manager_age is None:
+        return ManagerState.UNKNOWN if view.quorate is None else ManagerState.NONE
     if view.has_active_master:
         return ManagerState.ACTIVE
     return ManagerState.IDLE if view.resources is not None and not view.has_resources else ManagerState.SILENT

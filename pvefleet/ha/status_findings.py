@@ -99,7 +99,7 @@ def lrm_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
             message = f"{lrm.name} is not quorate and its watchdog is armed: the node is about to reset itself"
             yield WATCHDOG_WITHOUT_QUORUM.finding(lrm.name, message, ["/run/watchdog-mux.active exists"])
         if row.maintenance not in (None, Maintenance.NO, Maintenance.LEAVING):
-            yield _maintenance_finding(lrm, row)
+            yield _maintenance_finding(facts, lrm, row)
         if (
             view.has_resources
             and view.quorate
@@ -113,7 +113,7 @@ def lrm_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
             yield from _daemon_findings(lrm, fix)
 
 
-def _maintenance_finding(lrm: HaNode, row: HaNodeRow) -> Finding:
+def _maintenance_finding(facts: ClusterFacts, lrm: HaNode, row: HaNodeRow) -> Finding:
     descriptions = {
         Maintenance.REQUESTED: "has been asked to enter maintenance mode, but its LRM has not done so yet",
         Maintenance.DRAINING: "is in maintenance mode, but is not drained yet",
@@ -123,7 +123,9 @@ def _maintenance_finding(lrm: HaNode, row: HaNodeRow) -> Finding:
     if lrm.watchdog and lrm.watchdog.armed:
         evidence.append("the watchdog is armed")
     description = descriptions[row.maintenance or Maintenance.REQUESTED]
-    if lrm.status and lrm.status.mode == "maintenance" and not lrm.is_fresh:
+    if facts.is_config_only:
+        description = "is set to maintenance mode"
+    elif lrm.status and lrm.status.mode == "maintenance" and not lrm.is_fresh:
         description = "is in maintenance mode, and its LRM is unresponsive"
     return IN_MAINTENANCE.finding(lrm.name, f"{lrm.name} {description}", evidence)
 

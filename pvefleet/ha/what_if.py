@@ -8,12 +8,13 @@ from dataclasses import dataclass, field
 
 from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
+from pvefleet.cluster.ha_model import HaModel, ha_model_for_forecast
+from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.quorum.state import quorum_row
+from pvefleet.cluster.quorum.votes import has_configured_quorum
 from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.report_fields import common_fields
+from pvefleet.cluster.report_fields import common_fields, live_state_finding
 from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
@@ -65,7 +66,7 @@ def simulate_scenario(
     Without *forecast_failover*, the guests that HA does not move are listed, but not judged.
     """
     members = membership(facts)
-    current = simulated = build_ha_model(facts)
+    current = simulated = ha_model_for_forecast(facts)
     if facts.responding_nodes and (current.resources is None or current.available_nodes is None):
         require_read(facts, "ha.files", "quorum", "members")
         raise Refused("the HA resources or the HA node states could not be read")
@@ -90,7 +91,10 @@ def simulate_scenario(
     moves = manual_moves(facts, left, lost, drained, forecast_failover) if forecast_failover else {}
     fates = tuple(_guest_outcomes(facts, simulated, estimated, moves, lost=lost, drained=drained, quorate=quorate))
     guests = tuple(fate for fate, _ in fates)
-    findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
+    if facts.is_config_only:
+        findings.append(live_state_finding(facts))
+    else:
+        findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
     findings += host_tuning_findings(facts, {row.vmid: row.target or "" for row in guests if row.target != row.source})
     nodes = tuple(_node_outcomes(facts, simulated, guests, lost | drained))
     findings += _findings(facts, guests, nodes, sorted(lost), quorate=quorate)
@@ -110,6 +114,8 @@ def simulate_scenario(
 
 def keeps_quorum(facts: ClusterFacts, lost: frozenset[str]) -> bool:
     """Return whether the remaining nodes would be quorate without *lost*. True if the votes are unknown."""
+    if facts.is_config_only and (record := newest_corosync_conf(facts)):
+        return has_configured_quorum(record.conf, lost)
     members = membership(facts)
     row = quorum_row(facts, members)
     if row.total is None or row.needed is None or not members.main:

@@ -257,6 +257,8 @@ def _cannot_run_now(view: ReplicationView, row: JobRow) -> Fix:
 
 def _is_offline(view: ReplicationView, node: str) -> bool:
     """Return whether *node* was not read, and is a corosync member for none of the nodes that were."""
+    if view.is_config_only:
+        return False
     return node not in view.owners and not any(node in (owner.members or ()) for owner in view.owners.values())
 
 

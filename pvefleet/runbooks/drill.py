@@ -53,6 +53,7 @@ from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.what_if import keeps_quorum
 from pvefleet.ha.what_if_report import GuestForecast
 from pvefleet.recovery.guest_restore.decide import starts_by_default
+from pvefleet.runbooks.drill_config import configured_recoveries
 from pvefleet.runbooks.drill_fixes import BACKUP_TOO_OLD, START_TOO_LATE, replication_fix
 from pvefleet.runbooks.drill_obstacles import restore_obstacles
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, RestoreTest
@@ -117,7 +118,8 @@ def predict_recovery(
     # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
     sources_not_recorded = any(finding.code == SOURCE_NOT_RECORDED for finding in findings)
     findings += () if sources_not_recorded else doubt_findings(doubts, report=True)
-    judged = [row for row in rows if not (sources_not_recorded and row.way is DrillMethod.UNKNOWN)]
+    skips_unknown = sources_not_recorded and not facts.is_config_only
+    judged = [row for row in rows if not (skips_unknown and row.way is DrillMethod.UNKNOWN)]
     findings += [finding for row in judged for finding in _guest_findings(row, objectives, view)]
     return DrillReport(
         **common_fields(facts, findings),
@@ -125,6 +127,7 @@ def predict_recovery(
         rpo_seconds=objectives.rpo,
         rto_seconds=objectives.rto,
         guests=tuple(rows),
+        config_only=facts.is_config_only,
     )
 
 
@@ -162,6 +165,9 @@ def _drill_node(
     foreign_storages: Collection[str],
 ) -> Iterator[GuestDrill]:
     """Yield the drill of each guest of *node*, and add the unread sources that it depends on to *doubts*."""
+    if facts.is_config_only:
+        yield from configured_recoveries(facts, node, guests)
+        return
     storages, now = cluster_storages(facts), int(cluster_time(facts))
     if not quorate_nodes(facts) or storages is None:
         reason = "no quorate node could be read" if storages is not None else "storage.cfg could not be read"

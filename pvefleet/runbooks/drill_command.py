@@ -9,12 +9,14 @@ from functools import partial
 
 from pvefleet.app.change import run_context_for
 from pvefleet.app.standalone import require_cluster
+from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import Policy, node_key
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
+from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.trials import RESTORE_TESTS
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fanout import start_in_background
@@ -44,6 +46,8 @@ def run_drill(
     A node has precedence over a cluster of the same name, unless the name starts with ``@``.
     """
     names, key = [entry.name for entry in fleet.entries], node_key(lost, fleet.entries)
+    if is_config_only := bool(fleet.offline and fleet.offline.is_config_only):
+        names = [peer.name for peer in membership(fleet.facts()).peers] or names
     has_site_options = bool(backups or storages or bridges or config_backup)
     site = "" if key in names else lost.removeprefix("@")
     if site and (site != lost or has_site_options or site in (fleet.cluster, *fleet.other_cluster_names)):
@@ -55,9 +59,10 @@ def run_drill(
     if has_site_options:
         raise UsageError("--backups, --map-storage, --map-bridge and --config-backup require --lost CLUSTER")
     if lost and key not in names:
-        raise UsageError(f"--lost: hosts.toml has no node {lost} in this cluster", hint=unknown_node_hint(lost, names))
+        where = "corosync.conf" if is_config_only else "hosts.toml"
+        raise UsageError(f"--lost: {where} has no node {lost} in this cluster", hint=unknown_node_hint(lost, names))
     require_cluster(fleet, _standalone_command(fleet))
-    facts = fleet.facts(*analysis.DRILL_SECTIONS)
+    facts = fleet.facts(*analysis.DRILL_SECTIONS, *([BACKUP_JOBS] if is_config_only else []))
     proofs = {}
     if fleet.nodes:
         # Do not wait a second time for nodes that have just failed to respond.

@@ -126,6 +126,8 @@ class DrillReport(ClusterReport):
         guests: all guests except templates, grouped by node. The guests of a lost cluster are in startup order,
             followed by those that cannot be restored.
         site: None unless *lost* is a cluster.
+        config_only: True if only a saved configuration was read. Each guest then has the recovery that is configured
+            for it, which may not work.
     """
 
     scope = "recovery"
@@ -135,3 +137,4 @@ class DrillReport(ClusterReport):
     rto_seconds: float | None
     guests: tuple[GuestDrill, ...]
     site: LostSite | None = None
+    config_only: bool = False

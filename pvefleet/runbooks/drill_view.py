@@ -57,6 +57,7 @@ class _Row:
     method: tuple[str, str]
     rpo: _Measure
     rto: _Measure
+    is_verified: bool = True
 
     @property
     def style(self) -> str:
@@ -64,7 +65,7 @@ class _Row:
             return "bad" if self.guest.way is DrillMethod.NONE else "unseen"
         missed = any((measure.share or 0) > 1 for measure in (self.rpo, self.rto))
         test_failed = self.guest.restore_test is not None and not self.guest.restore_test.passed
-        return "warn" if missed or test_failed or self.guest.obstacles else "good"
+        return "warn" if missed or test_failed or self.guest.obstacles else "good" if self.is_verified else "unseen"
 
     @property
     def start(self) -> str:
@@ -98,7 +99,7 @@ def _row(guest: GuestDrill, report: DrillReport) -> _Row:
         rpo = _measure("0" if guest.moment is None else duration(age), age, report.rpo_seconds)
     if seconds is not None:
         rto = _measure(f"{'' if guest.measured else '~'}{duration(seconds)}", seconds, report.rto_seconds)
-    return _Row(guest, method, rpo, rto)
+    return _Row(guest, method, rpo, rto, is_verified=not report.config_only)
 
 
 def _cells(row: _Row, columns: Sequence[Column]) -> list[Cell]:
@@ -121,7 +122,8 @@ def _cells(row: _Row, columns: Sequence[Column]) -> list[Cell]:
 def _columns(report: DrillReport) -> list[Column]:
     """Return the columns that apply. The guests of a lost site can be tested only by a restore test."""
     omitted = ("NODE", "TESTED") if report.site else () if _has_restore_tests(report) else ("RESTORE TEST",)
-    return [column for column in _COLUMNS if column.name not in omitted]
+    unknown = ("TESTED",) if report.config_only else ()
+    return [column for column in _COLUMNS if column.name not in (*omitted, *unknown)]
 
 
 def _site_assumptions(report: DrillReport, site: LostSite) -> str:
@@ -135,6 +137,8 @@ def _site_assumptions(report: DrillReport, site: LostSite) -> str:
 
 
 def _objectives(report: DrillReport) -> str:
+    if report.config_only:
+        return "This is the recovery that is configured. It is unknown whether it would work."
     if report.site and report.rpo_seconds:
         return f"Objective: RPO {span(report.rpo_seconds)} (backup_rpo_seconds of {report.lost})."
     if report.site:

@@ -11,7 +11,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.nodes.overload import adjust_for_overload
 from pvefleet.cluster.releases import release_findings
-from pvefleet.cluster.report_fields import common_fields, sort_by_severity
+from pvefleet.cluster.report_fields import common_fields, live_state_finding, sort_by_severity
 from pvefleet.cluster.unread_sources import source_timeout_findings
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
@@ -125,6 +125,9 @@ def check_report(
     explained = ceph_faults.explained_timeouts(facts)
     found = [finding for finding in found if finding not in explained]
     asked_for = sort_by_severity(_without_duplicates(select_findings(facts, checks, found, only) if only else found))
+    if facts.is_config_only:
+        # Every area depends on live state, so --only must not make one look healthy.
+        asked_for += (live_state_finding(facts),)
     covers = [(finding, _covering_waivers(finding, valid)) for finding in asked_for]
     open_ = [finding for finding, covering in covers if not covering]
     waived = tuple(

@@ -160,6 +160,10 @@ def test_every_report_works_offline_and_does_not_treat_missing_data_as_a_fault(
     assert result.err.startswith("note  offline: showing the b"), result.err
     assert result.out, result.err
     wrong = [finding["code"] for finding in json.loads(result.out)["findings"] if finding["severity"] != "info"]
+    if (task, file) == ("runbook.drill", "backup.tar.gz"):
+        # Four guests have neither a replication job nor a backup job.
+        assert wrong == [*["DRL-W-0004"] * 4, "OUT-W-0003"]
+        return
     assert [code for code in wrong if not code.startswith("HAV-W-003")] in ([], ["OUT-W-0003"])
 
 

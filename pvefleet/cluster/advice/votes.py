@@ -20,7 +20,7 @@ def missing_votes_fix(facts: ClusterFacts, *lost: str) -> Fix:
             pvefleet_step("Check the nodes", "pvefleet cluster.status"),
         )
     qdevice = qdevice_row(facts, members)
-    if qdevice is not None and (qdevice.others or not qdevice.votes_cast):
+    if qdevice is not None and not facts.is_config_only and (qdevice.others or not qdevice.votes_cast):
         return (
             manual_step("Repair the QDevice, which does not vote on every node"),
             pvefleet_step("Show why", "pvefleet cluster.qdevice-status"),

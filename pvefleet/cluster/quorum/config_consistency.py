@@ -91,7 +91,7 @@ def _leftover_directory_findings(facts: ClusterFacts, membership: Membership) ->
     quorate_nodes = [
         node
         for node in facts.responding_nodes
-        if node.name in viewers and node.quorum.value and node.quorum.value.quorate
+        if facts.is_config_only or (node.name in viewers and node.is_known_quorate)
     ]
     source = next((node for node in quorate_nodes if node.folders and node.folders.value), None)
     if record is None or source is None or source.folders is None or source.folders.value is None:

@@ -1,14 +1,15 @@
 """Vote arithmetic: the votes left when a node stops, the valid range of ``pvecm expected``, and the restart order.
 
-The calculations use the present, expected and needed votes that votequorum reports on each node. The configuration is
-not used, because only the running values decide about quorum.
+The calculations use the present, expected and needed votes that votequorum reports on each node. Only the running
+values decide about quorum, so the configuration is used only for a forecast without any node.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
+from parsers.corosync_conf import CorosyncConf
 from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import Membership, membership
@@ -111,6 +112,24 @@ def votes_left(status: QuorumStatus, nodeid: int, *, tie_breaker: int | None = N
     else:
         quorate, why = False, f"{count(left, 'vote')} would remain, quorum needs {status.quorum}"
     return VotesLeft(status.total_votes, leaving, left, quorate, why)
+
+
+def has_configured_quorum(conf: CorosyncConf, lost: Collection[str]) -> bool:
+    """Check that corosync.conf leaves quorum without the nodes *lost*, if all other nodes and the QDevice vote."""
+    remaining = [node for node in conf.nodes if node.name not in lost]
+    left, total = (sum(node.votes for node in nodes) for nodes in (remaining, conf.nodes))
+    if not remaining:
+        return False
+    if device := conf.qdevice:
+        votes = device.votes or (len(conf.nodes) - 1 if device.algorithm == "lms" else 1)
+        return 2 * (left + votes) > total + votes
+    options = dict(section.settings()) if (section := conf.find("quorum")) else {}
+    if options.get("auto_tie_breaker") == "1" and 2 * left == total:
+        ids = [str(nodeid) for nodeid in sorted(node.nodeid for node in conf.nodes)]
+        choice = options.get("auto_tie_breaker_node", "lowest")
+        winner = {"lowest": ids[0], "highest": ids[-1]}.get(choice, choice.partition(" ")[0])
+        return any(str(node.nodeid) == winner for node in remaining)
+    return 2 * left > total or (options.get("two_node") == "1" and len(conf.nodes) == 2)
 
 
 def corosync_stop_findings(facts: ClusterFacts, node: str) -> Iterator[Finding]:

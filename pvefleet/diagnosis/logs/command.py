@@ -105,7 +105,7 @@ def read_logs(fleet: Fleet, query: LogQuery) -> LogsReport:
     """Read every target's journal once, or replay a recording, and return the merged messages."""
     if fleet.offline is not None:
         hint = pvefleet_step("read the logs from the live nodes", f"{PROGRAM} cluster.logs")
-        raise UsageError("a black box or a configuration backup contains no system logs", hint=hint)
+        raise UsageError("a black box or a saved configuration contains no system logs", hint=hint)
     if fleet.replay is not None:
         poll = recording.load(fleet.replay, query)
     else:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import shlex
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from parsers import task_index
@@ -149,6 +151,7 @@ _JOBS = Source("backup-jobs", _READ_JOBS, 3, needs_pmxcfs=True, quick=True)
 _ATTEMPTS = Source("backup-tasks", _READ_ATTEMPTS, 10)
 
 _FALSE = frozenset({"0", "off", "no", "false"})
+_CRON_JOB = re.compile(r"\s*[0-9]+(?:\s+\S+){4}\s+root\s+(?:/\S*/)?(#?)vzdump(\s.*|)")
 _ATTEMPT = re.compile(r"(UPID:\S+) ([0-9A-F]{8}) (\S+) ([0-9]{1,9}|-) (.+)")
 
 
@@ -160,6 +163,46 @@ def parse_jobs(answers: PollAnswers) -> Seen[tuple[BackupJob, ...]]:
 def parse_attempts(answers: Answers) -> Seen[tuple[BackupAttempt, ...]]:
     """Return a node's last backup attempt for each guest and storage. Running tasks are omitted."""
     return answers.read(_ATTEMPTS.name, f"the vzdump tasks in {_TASKS}", _attempts)
+
+
+def jobs_output(jobs_cfg: bytes, vzdump_cron: bytes) -> bytes:
+    """Return what the source of BACKUP_JOBS prints on a node that has these two files."""
+    jobs, cron = (data.decode("utf-8-sig", "replace").split("\n") for data in (jobs_cfg, vzdump_cron))
+    options, kept = (*_configured_options(jobs), *_cron_options(cron)), {"job", *_KEYS.split("|")}
+    return "".join(f"{key} {value}\n" for key, value in options if key in kept).encode()
+
+
+def _configured_options(lines: list[str]) -> Iterator[tuple[str, str]]:
+    in_job = False
+    for line in lines:
+        key, *values = line.split() or [""]
+        if key.startswith("#"):
+            continue
+        if not key or not line[0].isspace():
+            if in_job := line.startswith("vzdump:"):
+                yield "job", line.removeprefix("vzdump:").strip()
+        elif in_job:
+            yield key, " ".join(values)
+
+
+def _cron_options(lines: list[str]) -> Iterator[tuple[str, str]]:
+    for number, job in enumerate(filter(None, map(_CRON_JOB.fullmatch, lines)), 1):
+        try:
+            arguments = shlex.split(job[2])[::-1]
+        except ValueError:
+            continue  # The shell cannot run a command with an unclosed quote either.
+        yield "job", f"vzdump.cron:{number}"
+        if job[1]:
+            yield "enabled", "0"
+        while arguments:
+            argument = arguments.pop()
+            if argument.startswith("-"):
+                key, has_value, value = argument.lstrip("-").partition("=")
+                if not has_value:
+                    value = arguments.pop() if arguments and not arguments[-1].startswith("-") else "1"
+                yield key, value
+            elif re.fullmatch(r"[0-9][0-9, ]*", argument):
+                yield "vmid", argument
 
 
 def _jobs(text: str) -> tuple[BackupJob, ...]:

@@ -33,6 +33,11 @@ def require_at_most(amount: int, limit: int, what: object, unit: str = "bytes") 
         raise UsageError(f"{what} exceeds the limit of {shown}")
 
 
+def is_plain_path(path: str) -> bool:
+    """Check that a path in an archive is relative, normalized, and stays inside the archive."""
+    return not {"", ".", ".."} & set(path.split("/"))
+
+
 def size_of(file: Path | zipfile.Path) -> int:
     """Return the size of a file on disk or in a ZIP archive; 0 if there is no regular file."""
     if not (file.exists() and file.is_file()):
@@ -134,3 +139,6 @@ def tar_members(path: Path | str, stream: IO[bytes] | None = None) -> Iterator[t
             # An extended header may state another size.
             require_at_most(member.size, MAX_UNPACKED, f"the unpacked size of {path}")
             yield archive, member
+        # tarfile also stops silently at a truncated or damaged header. A complete archive ends with two empty blocks.
+        if not archive.fileobj.read(_CHUNK).startswith(bytes(tarfile.BLOCKSIZE)):
+            raise EOFError("the archive has no end marker")

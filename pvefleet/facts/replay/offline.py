@@ -1,65 +1,78 @@
-"""``--offline``: read a black box or a backup instead of the nodes. Anything that it lacks counts as not read."""
+"""``--offline``: read a black box, a backup or a copy of /etc/pve. Anything that it lacks counts as not read."""
 
 from __future__ import annotations
 
 import io
 import json
+import lzma
 import re
 import tarfile
 import zipfile
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 
+from parsers import corosync_conf, pmxcfs_members
+from parsers.errors import ParseError
 from pvefleet.core.errors import UsageError
 from pvefleet.core.node import Outcome
+from pvefleet.facts.backup.jobs import jobs_output
 from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.facts.replay import file_limits as limits
 from pvefleet.facts.replay import recording
 from pvefleet.facts.replay.recording import RecordedOptions
+from pvefleet.facts.replay.redaction import Redactor
+from pvefleet.facts.replay.saved_files import COPY_COMMAND, MANIFEST, SavedFile, read_saved_files, refuse_live_directory
 from pvefleet.facts.sources import Answer, Answers
 
 _PVE = "etc/pve/"
-_GUEST = re.compile(r"nodes/([^/]+)/(qemu-server|lxc)/(\d+)\.conf")
+_NODE = re.compile(r"nodes/([A-Za-z0-9][A-Za-z0-9.-]*)")
+_GUEST = re.compile(rf"{_NODE.pattern}/(qemu-server|lxc)/(\d+)\.conf")
 _HA = re.compile(r"ha/[^/]+|nodes/[^/]+/lrm_status")
-_NEEDED = re.compile(
-    rf"manifest\.json|etc/corosync/corosync\.conf|{_PVE}(?:[^/]+\.(?:cfg|conf)|{_GUEST.pattern}|{_HA.pattern})"
-)
+_MAPPING = re.compile(r"mapping/(\w+)\.cfg")
+_NO_FILE = Answer(1, b"", b"No such file or directory")
+_FROM_DIRECTORIES = frozenset({"vmlist", "node-folders", "guest-configs", "guest-ha", "ha-files", "room-mappings"})
 _OPENSSL_MAGIC = b"Salted__"
-_MAX_MANIFEST = 5_000_000
 _TYPES = {"qemu-server": "qemu", "lxc": "lxc"}
 
 
-def load(path: Path) -> tuple[RawFacts, RecordedOptions, str]:
+def load(path: Path, *, accepts_copy: bool = True) -> tuple[RawFacts, RecordedOptions, str]:
     """Return the raw facts in *path*, the options with which they were recorded, and a description of the file."""
+    refuse_live_directory(path)
     try:
         box = path / "blackbox.zip" if (path / "blackbox.zip").exists() else path
         if zipfile.is_zipfile(box):
             with limits.open_zip(box) as archive:
                 inside = zipfile.Path(archive)
                 return recording.load(inside, frozenset()), recording.recorded_options(inside), "black box"
-        raw_facts = _facts_from_backup(_files(path))
+        files = read_saved_files(path)
+        is_copy = accepts_copy and MANIFEST not in files
+        raw_facts = _facts_from_copy(files, path) if is_copy else _facts_from_backup(files)
     except OSError as error:
-        raise UsageError(f"cannot read {path}: {error.strerror or error}") from error
+        raise UsageError(f"cannot read {error.filename or path}: {error.strerror or error}") from error
     except (
         zipfile.BadZipFile,
         tarfile.TarError,
         zlib.error,
+        lzma.LZMAError,
         EOFError,
         ValueError,
         KeyError,
         TypeError,
+        OverflowError,
         RuntimeError,
     ) as error:
         hint = "decrypt the file first, with the openssl command that cluster.backup printed"
         message = f"{path} is incomplete, or is not a black box or the configuration backup of a node"
+        message += ", or a copy of /etc/pve (a directory, or tar with gzip, bzip2 or xz)" if accepts_copy else ""
         if _is_encrypted(path):
             raise UsageError(f"{path} is encrypted", hint=hint) from error
         raise UsageError(message) from error
-    return raw_facts, RecordedOptions(raw_facts.nodes), f"backup of {raw_facts.here}"
+    return raw_facts, RecordedOptions(raw_facts.nodes), "copy of /etc/pve" if is_copy else f"backup of {raw_facts.here}"
 
 
 def _is_encrypted(path: Path) -> bool:
@@ -69,36 +82,9 @@ def _is_encrypted(path: Path) -> bool:
         return stream.read(len(_OPENSSL_MAGIC)) == _OPENSSL_MAGIC
 
 
-def _files(path: Path) -> dict[str, bytes]:
-    """Return the files of a backup: its directory on a node, or the archive that ``cluster.backup --to`` fetched."""
-    files: dict[str, bytes] = {}
-    total = 0
-    for name, size, read in _needed_files(path):
-        total += size
-        limits.require_at_most(total, limits.MAX_CONFIGS, f"the configuration in {path}")
-        if name == "manifest.json":
-            limits.require_at_most(size, _MAX_MANIFEST, f"{name} in {path}")
-        files[name] = read()
-    return files
-
-
-def _needed_files(path: Path) -> Iterator[tuple[str, int, Callable[[], bytes]]]:
-    """Yield the name, the size and a reader of each file that the reports use."""
-    if path.is_dir():
-        if not (path / "manifest.json").exists():
-            raise KeyError(path)
-        for file in (path / "manifest.json", *path.glob("etc/pve/**/*"), *path.glob("etc/corosync/corosync.conf")):
-            if _NEEDED.fullmatch(name := str(file.relative_to(path))) and file.is_file():
-                yield name, limits.size_of(file), partial(limits.read, file)
-        return
-    for archive, member in limits.tar_members(path):
-        name = member.name.partition("/")[2]
-        if member.isfile() and _NEEDED.fullmatch(name) and (content := archive.extractfile(member)):
-            yield name, member.size, content.read
-
-
-def _facts_from_backup(files: Mapping[str, bytes]) -> RawFacts:
-    manifest = limits.json_object(files["manifest.json"])
+def _facts_from_backup(saved: Mapping[str, SavedFile]) -> RawFacts:
+    files = {name: file.data for name, file in saved.items()}
+    manifest = limits.json_object(files[MANIFEST])
     if manifest["format"] != 1:
         raise UsageError(f"cannot read the backup: it was created by a newer pvefleet (format {manifest['format']})")
     made = datetime.strptime(manifest["name"][:15], "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
@@ -106,22 +92,85 @@ def _facts_from_backup(files: Mapping[str, bytes]) -> RawFacts:
     pve = {name.removeprefix(_PVE): data for name, data in files.items() if name.startswith(_PVE)}
     outputs = {"conf-local": files.get("etc/corosync/corosync.conf"), **dict(_source_outputs(pve, node, int(at)))}
     outputs["pveversion"] = str(manifest["pve"]).encode() or None
-    answers = Answers(
-        {name: Answer(0, data, b"") for name, data in outputs.items() if data is not None}, at, at, missing=NOT_KEPT
-    )
-    outcome = Outcome(node, NodeReading(answers, at, at), None, 0.0, "backup")
-    return RawFacts("", f"{made:%Y-%m-%dT%H:%M:%SZ}", 1.0, node, frozenset(), ((node, node),), (outcome,))
+    return _raw_facts({name: Answer(0, data, b"") for name, data in outputs.items() if data is not None}, node, at)
 
 
-def _source_outputs(pve: Mapping[str, bytes], node: str, at: int) -> Iterator[tuple[str, bytes | None]]:
+def _facts_from_copy(files: Mapping[str, SavedFile], path: Path) -> RawFacts:
+    _require_unique_guests(files, path)
+    pve = _without_heartbeats({name: file.data for name, file in files.items()})
+    node, at = _origin_node(files), int(max(file.changed_at for file in files.values()))
+    redactor = Redactor()
+    answers = {name: Answer(0, redactor.output(name, data), b"") for name, data in _source_outputs(pve, node, at)}
+    if not _node_directories(pve):
+        # cp without -r omits the directories, which does not mean that there are no guests.
+        answers = {name: answer for name, answer in answers.items() if name not in _FROM_DIRECTORIES}
+    if "corosync.conf" not in pve:
+        if (members := _members(files)) and members.cluster:
+            message = f"{path} is incomplete: it was copied from a cluster, but has no corosync.conf"
+            raise UsageError(message, hint=f"make a new copy on a node: {COPY_COMMAND}")
+        answers |= {"conf-cluster": _NO_FILE, "conf-local": _NO_FILE}
+    return _raw_facts(answers, node, at)
+
+
+def _require_unique_guests(names: Iterable[str], path: Path) -> None:
+    """Refuse a copy that was written over an older one, which keeps the old file of a guest that has moved."""
+    first: dict[str, str] = {}
+    for match in filter(None, map(_GUEST.fullmatch, sorted(names))):
+        if first.setdefault(match[3], match[0]) != match[0]:
+            message = f"{path} has two configurations of guest {match[3]}: {first[match[3]]} and {match[0]}"
+            raise UsageError(message, hint="copy /etc/pve into an empty directory, or use rsync --delete")
+
+
+def _without_heartbeats(pve: Mapping[str, bytes]) -> Mapping[str, bytes]:
+    """Drop the status of the LRMs and the CRM's timestamp. File times are too unreliable to judge their age."""
+    kept = {name: data for name, data in pve.items() if not name.endswith("lrm_status")}
+    with suppress(KeyError, ValueError):
+        status = limits.json_object(kept["ha/manager_status"])
+        del status["timestamp"]
+        kept["ha/manager_status"] = json.dumps(status).encode()
+    return kept
+
+
+def _members(files: Mapping[str, SavedFile]) -> pmxcfs_members.Members | None:
+    with suppress(KeyError, ParseError):
+        return pmxcfs_members.read(files[".members"].data.decode("utf-8", "replace"))
+    return None
+
+
+def _origin_node(files: Mapping[str, SavedFile]) -> str:
+    """Return the node on which a copy was made. If the copy does not say, any member has the same files."""
+    names = [members.nodename] if (members := _members(files)) else []
+    names += [files["local"].link.rpartition("/")[2]] if "local" in files else []
+    with suppress(KeyError, ParseError):
+        conf = corosync_conf.read(files["corosync.conf"].data.decode("utf-8", "replace"))
+        names += (node.name or "" for node in conf.nodes)
+    # A standalone host keeps the directory of an earlier hostname.
+    guests = Counter(match[1] for match in map(_GUEST.fullmatch, files) if match)
+    names += sorted(_node_directories(files), key=lambda name: -guests[name])
+    return next((name for name in names if _NODE.fullmatch(f"nodes/{name}")), "localhost")
+
+
+def _node_directories(paths: Iterable[str]) -> list[str]:
+    return sorted({match[1] for match in map(_NODE.match, paths) if match})
+
+
+def _raw_facts(answers: Mapping[str, Answer], node: str, at: float) -> RawFacts:
+    outcome = Outcome(node, NodeReading(Answers(answers, at, at, missing=NOT_KEPT), at, at), None, 0.0, "backup")
+    taken_at = f"{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return RawFacts("", taken_at, 1.0, node, frozenset(), ((node, node),), (outcome,), is_config_only=True)
+
+
+def _source_outputs(pve: Mapping[str, bytes], node: str, at: int) -> Iterator[tuple[str, bytes]]:
     """Yield the name of each source that reads only /etc/pve, and the output that it would have printed."""
-    guests = [found for found in map(_GUEST.fullmatch, pve) if found]
+    guests = [found for found in map(_GUEST.fullmatch, sorted(pve)) if found]
     owners = {match[3]: {"node": match[1], "type": _TYPES[match[2]], "version": 1} for match in guests}
     ha = {f"./{name}": data for name, data in pve.items() if _HA.fullmatch(name)}
     listed = "".join(f"file {name}\n" for name in ha).encode()
     options = _lines(pve.get("datacenter.cfg", b""), b"ha:", b"crs:")
-    yield "conf-cluster", pve.get("corosync.conf")
+    if "corosync.conf" in pve:
+        yield "conf-cluster", pve["corosync.conf"]
     yield "vmlist", json.dumps({"version": 1, "ids": owners}).encode()
+    yield "node-folders", " ".join(_node_directories(pve)).encode()
     configs = _tar({match[0]: pve[match[0]] for match in guests}, at)
     yield "guest-configs", f"everything {node}\n".encode() + zlib.compress(configs, 1, wbits=31)
     yield "guest-pools", _lines(pve.get("user.cfg", b""), b"pool:")
@@ -129,6 +178,9 @@ def _source_outputs(pve: Mapping[str, bytes], node: str, at: int) -> Iterator[tu
     yield "ha-files", f"clock {at}\n".encode() + options + listed + b"\n" + _tar(ha, at)
     yield "replication-cfg", f"{at}\n".encode() + pve.get("replication.cfg", b"")
     yield "replication-storages", pve.get("storage.cfg", b"")
+    yield "backup-jobs", jobs_output(pve.get("jobs.cfg", b""), pve.get("vzdump.cron", b""))
+    mappings = {match[1].encode(): pve[match[0]].splitlines() for match in map(_MAPPING.fullmatch, pve) if match}
+    yield "room-mappings", b"".join(b"%s %s\n" % (kind, line) for kind, lines in mappings.items() for line in lines)
 
 
 def _lines(text: bytes, *beginnings: bytes) -> bytes:

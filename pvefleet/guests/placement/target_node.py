@@ -10,10 +10,11 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.runs.storage import run_storage_problem
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import LocalFiles, Qemu
-from pvefleet.facts.guests.room import HostResources
+from pvefleet.facts.guests.room import DeviceMapping, HostResources
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Fit
+from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.unreplicated import Pool, pool_of
 
 _MIN_RESERVE = 2**30
@@ -145,6 +146,8 @@ def target_node(facts: ClusterFacts, name: str) -> TargetNode:
 
 @cached_per_facts
 def _read(facts: ClusterFacts, name: str) -> TargetNode:
+    if facts.is_config_only:
+        return _as_configured(facts, name)
     node = facts.responding_node(name)
     if node is None or node.room is None:
         return TargetNode(name, pool_of(facts, name), None, None)
@@ -155,11 +158,24 @@ def _read(facts: ClusterFacts, name: str) -> TargetNode:
         pool=pool_of(facts, name),
         machinery=room.machinery.value,
         storages=None if storages is None else frozenset(row.name for row in storages if row.status == "active"),
-        mapped=None
-        if mappings is None
-        else {(mapping.kind, mapping.name): mapping.live for mapping in mappings if node.pve_name in mapping.nodes},
+        mapped=_mapped_on(node.pve_name, mappings),
         qemu=room.qemu.value,
         files=room.files.value,
         host_paths=room.host_paths.value,
         storage_problem=run_storage_problem(facts, name),
     )
+
+
+def _as_configured(facts: ClusterFacts, name: str) -> TargetNode:
+    """Return the node with the storages and mappings that /etc/pve gives it. Its hardware remains a doubt."""
+    defined, room = replication_view(facts).storages, facts.nodes[0].room
+    allowed = (storage for storage in (defined or {}).values() if not storage.nodes or name in storage.nodes)
+    enabled = frozenset(storage.id for storage in allowed if not storage.disabled)
+    mapped = _mapped_on(name, room.mappings.value if room else None)
+    return TargetNode(name, None, None, None if defined is None else enabled, mapped)
+
+
+def _mapped_on(pve_name: str, mappings: Iterable[DeviceMapping] | None) -> Mapping[tuple[str, str], bool] | None:
+    if mappings is None:
+        return None
+    return {(mapping.kind, mapping.name): mapping.live for mapping in mappings if pve_name in mapping.nodes}

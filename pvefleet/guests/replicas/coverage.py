@@ -333,12 +333,11 @@ def replica_target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]
     """
     storages = [(view.storages or {})[volume.name.partition(":")[0]] for volume in volumes if volume.replicable]
     pools = {(storage.get("pool") or "").partition("/")[0] for storage in storages}
+    with_pools = [owner.name for owner in view.owners.values() if pools <= (owner.disks or frozenset())]
     nodes = [
-        owner.name
-        for owner in view.owners.values()
-        if owner.name != view.node_of(vmid)
-        and pools <= (owner.disks or frozenset())
-        and all(not storage.nodes or owner.name in storage.nodes for storage in storages)
+        name
+        for name in ((view.nodes or ()) if view.is_config_only else with_pools)
+        if name != view.node_of(vmid) and all(not storage.nodes or name in storage.nodes for storage in storages)
     ]
     # A job that is still being removed blocks a new job to the same node.
     nodes = [name for name in nodes if not any(job.guest == vmid and job.target == name for job in view.jobs)]

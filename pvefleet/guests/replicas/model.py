@@ -87,6 +87,7 @@ class ReplicationView:
         owners: the nodes that were read, by name.
         nodes: all known cluster nodes; None if no nodelist was read.
         listed: the nodes in hosts.toml; all nodes if pvefleet runs locally on a node without hosts.toml.
+        is_config_only: whether only a saved configuration was read, so that the state of no node is known.
     """
 
     read_from: str
@@ -100,6 +101,7 @@ class ReplicationView:
     owners: Mapping[str, Owner]
     nodes: frozenset[str] | None
     listed: frozenset[str]
+    is_config_only: bool = False
 
     def node_of(self, guest: int) -> str:
         """Return the guest's node, or an empty string if it is unknown."""
@@ -131,6 +133,7 @@ def replication_view(facts: ClusterFacts) -> ReplicationView:
         },
         nodes=peers or None,
         listed=frozenset(node.name for node in facts.nodes) | (peers if facts.here else frozenset()),
+        is_config_only=facts.is_config_only,
     )
 
 

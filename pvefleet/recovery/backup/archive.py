@@ -76,7 +76,7 @@ def _unpack(data: bytes, source: str) -> Entries:
 
 def verify(entries: Entries, source: str) -> Backup:
     """Check *entries* against their manifests, and return the backup. Files that no manifest lists are ignored."""
-    if invalid := [path for path in entries if {"", ".", ".."} & set(path.split("/"))]:
+    if invalid := [path for path in entries if not limits.is_plain_path(path)]:
         raise DamagedBackup(source, f"it contains the invalid path {invalid[0]!r}")
     try:
         manifest, own = _verify_node(entries, "", source)

@@ -98,7 +98,7 @@ def _read_config_backup(path: Path) -> ClusterFacts:
         files = [file for pattern in ("*.tar.gz", "*.tar.gz.enc") for file in path.rglob(pattern)]
         # Each download is a directory whose name sorts by time. A file without encryption is preferred.
         path = max(files, key=lambda file: (file.suffix != ".enc", file.parent.name, file.name), default=path)
-    raw_facts, _, _ = offline.load(path)
+    raw_facts, _, _ = offline.load(path, accepts_copy=False)
     return assemble(replace(raw_facts, sections=frozenset({BASE, *other_clusters.SECTIONS})))
 
 

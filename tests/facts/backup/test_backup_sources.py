@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, CACHED_BACKUP_LIST, BackupScope, BackupStorages
-from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
+from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob, jobs_output
 from pvefleet.facts.section import PollAnswers, Section
 from pvefleet.facts.sources import Answer, ParseCache
 from tests.support.local_sources import run_sources
@@ -167,6 +167,16 @@ def test_backup_jobs_are_read_from_jobs_cfg_and_vzdump_cron_without_secrets(node
         BackupJob("vzdump.cron:2", False, "", none, True, frozenset({104, 105}), "", "", "/mnt/usb"),
     )
     assert "SECRET" not in repr(read)
+
+
+def test_saved_job_files_give_the_same_jobs_as_the_source_on_a_node(node: Path) -> None:
+    (node / "pve/jobs.cfg").write_text(JOBS_CFG)
+    (node / "pve/vzdump.cron").write_text(VZDUMP_CRON)
+    live = answers(node, BACKUP_JOBS)
+
+    output = jobs_output(JOBS_CFG.encode(), VZDUMP_CRON.encode())
+
+    assert BACKUP_JOBS.parse(replace(live, by_name={"backup-jobs": Answer(0, output, b"")})) == BACKUP_JOBS.parse(live)
 
 
 def test_vzdump_task_logs_give_the_last_result_for_each_guest_and_storage(node: Path) -> None:
