@@ -123,6 +123,7 @@ def check(c, only="", waivers="", nagios=False, prometheus=None, quiet=False):
 @fleet(
     positional=("node",),
     reads=True,
+    records_journals=True,
     local=True,
     help={
         "unit": "Comma-separated systemd units; default: corosync, pve-cluster, the HA daemons, the watchdog.",

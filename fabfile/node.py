@@ -431,6 +431,7 @@ def restore(c, node, backup="", passphrase_file="", nic=None, keep_network=False
     targets=Targets.ONE,
     preconnect=True,
     records=True,
+    records_journals=True,
     local=True,
     pages=True,
     help={

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from enum import IntEnum
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -58,10 +60,11 @@ class FleetTask(TaskDefinition):
         node = kwargs.pop(NODE_ARGUMENT, "") if self.takes_node_argument and not self._has_node_parameter else ""
         source_options = {name: kwargs.pop(name, None) for name in ("record", "replay", "offline", "watch")}
         record, seconds = source_options["record"], source_options["watch"]
+        anonymize = kwargs.pop("anonymize", False)
         with_executor = isinstance(context, FleetContext)
         if not with_executor:
             context = self._local_context(context, source_options, kwargs, node)
-        if record:
+        if record and not anonymize:
             context.fleet = replace(context.fleet, record=Path(record))
         context.as_json = output is Output.JSON
         if self.asks_to_apply:
@@ -86,7 +89,13 @@ class FleetTask(TaskDefinition):
 
         quiet = self.unattended and not plan_only and not context.as_json
         with_progress = body if quiet or context.as_json else with_poll_progress(body, context.fleet)
-        with hangup_as_interrupt():
+        notes: list[str] = []
+        if anonymize:
+            from pvefleet.app.anonymized_recording import AnonymizedRecording
+
+            recording = AnonymizedRecording(self, context, kwargs, notes)
+            with_progress, seconds = partial(recording.run, with_progress, source_options), None
+        with hangup_as_interrupt(), _notes_afterwards(notes):
             code = run_and_print(
                 with_progress, context, seconds, output=output, json_lines=self.follows and not plan_only, quiet=quiet
             )
@@ -113,6 +122,18 @@ class FleetTask(TaskDefinition):
         except PvefleetError as error:
             report_error(error)
             raise Exit(code=int(error.exit_code)) from error
+
+
+@contextmanager
+def _notes_afterwards(notes: list[str]) -> Iterator[None]:
+    """Print the *notes* that the block collects, even if it raises an exception."""
+    try:
+        yield
+    finally:
+        for note in notes:
+            from pvefleet.views.present import present_note
+
+            present_note(note)
 
 
 def _note_other_default(fleet: Fleet) -> None:

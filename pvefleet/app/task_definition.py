@@ -19,6 +19,9 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_traits import TaskTraits
 from pvefleet.views.output import Output
 
+_RECORD_HELP = "Save a support bundle for a bug report: the nodes' output, in this new directory."
+_ANONYMIZE_HELP = "With --record: replace names, addresses and free text with pseudonyms."
+_NO_ANONYMIZE_HELP = "Not supported by this command, which records whole journals."
 _MAX_DIGITS = 1000
 _TOP_LEVEL_MODULE = "fabfile"
 """The module whose tasks belong to no collection."""
@@ -40,6 +43,7 @@ class TaskDefinition(Task[Any]):
         reads: the report is built from facts alone, so it can be recorded and replayed.
         read_only: the task changes nothing, so the Python API offers its report. *reads* implies it.
         records: the task takes ``--record`` and ``--replay``, but not ``--offline`` or ``--watch``. *reads* implies it.
+        records_journals: the recording has its own format, with whole journals, so ``--anonymize`` is refused.
         as_login: the task runs a command that the operator typed, as the SSH user in hosts.toml. All other tasks run
             their commands as root.
         local: the task can run on a node, with only that node's view.
@@ -80,6 +84,7 @@ class TaskDefinition(Task[Any]):
         reads: bool = False,
         read_only: bool = False,
         records: bool = False,
+        records_journals: bool = False,
         as_login: bool = False,
         local: bool = False,
         single_node: bool = False,
@@ -131,6 +136,7 @@ class TaskDefinition(Task[Any]):
         self.read_only = read_only or reads
         self.reads = reads
         self.records = records or reads
+        self.records_journals = records_journals
         self.as_login = as_login
         self.local = local
         self.single_node = single_node
@@ -155,7 +161,8 @@ class TaskDefinition(Task[Any]):
             arguments.insert(self.positional_names.index(NODE_ARGUMENT), self._node_argument())
         if self.records:
             arguments += [
-                Argument(names=("record",), help="Save the nodes' output in this new directory."),
+                Argument(names=("record",), help=_RECORD_HELP),
+                _flag("anonymize", _NO_ANONYMIZE_HELP if self.records_journals else _ANONYMIZE_HELP),
                 Argument(names=("replay",), help="Read a directory saved with --record instead of the nodes."),
             ]
         if self.reads:

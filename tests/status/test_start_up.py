@@ -54,11 +54,13 @@ main()
 
 CHECKS = ("pvefleet.cluster.", "pvefleet.diagnosis.", "pvefleet.findings.", "pvefleet.guests.", "pvefleet.ha.")
 RARE_CASES = (
+    "pvefleet.app.anonymized_recording",
     "pvefleet.app.node_inventory",
     "pvefleet.app.other_clusters",
     "pvefleet.cluster.ceph_faults",
     "pvefleet.core.evidence",
     "pvefleet.facts.pve.certificates",
+    "pvefleet.facts.replay.anonymize",
     "pvefleet.fleet.ssh.system_node",
     "pvefleet.guests.selector",
 )

@@ -52,7 +52,7 @@ from tests.support.in_memory.world import World
 WORKSTATION = "office"
 _OPERATOR_VALUES = {"IP": "192.0.2.100", "MAIL": "ops@example.com"}
 """What the operator types for the placeholders that only the operator can fill in."""
-_COMMON_OPTIONS = ("json", "html", "wide", "output", "record", "replay", "offline", "watch")
+_COMMON_OPTIONS = ("json", "html", "wide", "output", "record", "anonymize", "replay", "offline", "watch")
 _CHANGE_OPTIONS = ("plan", "yes", "confirm", "accept", "apply")
 _PLAN_THEMSELVES = frozenset({"cluster.start", "ha.recover", "runbook.run"})
 """Tasks that change the cluster and implement ``--plan`` in their own body."""

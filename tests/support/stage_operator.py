@@ -142,7 +142,7 @@ class StageOperator:
         if tokens[0] == "-H":
             _, node, *tokens = tokens
         task, arguments = ns[tokens[0]], dict(commands.parse(tokens))
-        for name in ("json", "html", "wide", "output", "record", "replay", "offline", "watch"):
+        for name in ("json", "html", "wide", "output", "record", "anonymize", "replay", "offline", "watch"):
             arguments.pop(name, None)
         if "yes" in arguments:
             arguments["yes"] = True
