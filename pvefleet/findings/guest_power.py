@@ -80,7 +80,10 @@ START_WOULD_FAIL = Kind(
     "GST-W-0049",
     "a guest's node lacks something that the guest needs to start",
     "A volume, storage, bridge, file, mapped device or CPU feature is missing on the guest's node. The finding names "
-    "it. Accept the finding if a hookscript provides the missing part before the start.",
+    "it. Accept the finding if a hookscript provides the missing part before the start. "
+    "pvefleet searches the local ZFS, LVM and directory storages of every node for the guest's disks. A storage that "
+    "cannot be listed is reported, and does not block a start. Shared storages are not searched, because a share can "
+    "hang.",
     pvefleet_step("Check the node", "pvefleet cluster.check"),
     acceptable=True,
 )

@@ -54,7 +54,8 @@ VMID_NOT_ALLOWED = Kind(
     "GRS-E-0022",
     "the cluster does not allow the VMID",
     "With enforce=1 in the datacenter option next-id, Proxmox VE refuses a new guest outside the configured range. "
-    "With unique=1 as well, it refuses a VMID that was used before, even for a restore of the same guest.",
+    "With unique=1 as well, it refuses a VMID that was used before, even for a restore of the same guest. "
+    "A restore test uses the VMID 1000000 + VMID. For --test, pass --as, or raise 'upper' in next-id to 2000000.",
     remark("A copy or a test can use an allowed VMID with --as"),
     native_step(
         "Suspend the rule until the restore has ended, on {node}",
@@ -80,7 +81,8 @@ NO_TARGET = Kind(
     "GRS-E-0006",
     "no node can restore the backup",
     "The target node must be quorate, be able to read the backup, and have an active storage for each disk. A backup "
-    "from another cluster often names storages that do not exist here.",
+    "from another cluster often names storages that do not exist here. "
+    "A storage that hangs blocks only a restore to that storage. It delays the plan by up to 20 seconds.",
     manual_step("Choose a storage with --storage, or a node with --to"),
     pvefleet_step("Show which nodes can read the backup", "pvefleet guest.backups {subject}"),
 )
@@ -89,7 +91,9 @@ BACKUP_OF_OTHER_GUEST = Kind(
     "GRS-W-0010",
     "the backup may belong to a different guest",
     "The backup has a different type, SMBIOS UUID, MAC address or name than the guest or, if the guest was deleted, "
-    "than its previous backup. The VMID was reused, or another cluster writes to the same backup storage.",
+    "than its previous backup. The VMID was reused, or another cluster writes to the same backup storage. "
+    "From Proxmox VE 9.3, the guest's uid is compared too. A deleted guest has no configuration to compare, so a "
+    "reused VMID is then detected only if an earlier backup differs.",
     manual_step("Choose another backup with --before or --archive"),
     manual_step("add --accept GRS-W-0010:{subject}=REASON", condition="If it is the right backup"),
     pvefleet_step("List the backups", "pvefleet guest.backups {subject}"),
@@ -120,7 +124,10 @@ BACKUP_STORAGE_UNLISTED = Kind(
 MEMBER_NOT_CHECKED = Kind(
     "GRS-W-0013",
     "a cluster member is unreachable during a restore",
-    "The node may be running one of the guests, and may have newer backups or replicas.",
+    "The node may be running one of the guests, and may have newer backups or replicas. "
+    "If a replication peer is down or its pmxcfs is stopped, the guest's replication job and HA resource stay held "
+    "after the restore. A stopped pmxcfs on another node does not block a restore, as long as the nodes with a running "
+    "pmxcfs have a majority of the votes.",
     manual_step("Restore access to the node, or accept the risk"),
     pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
     acceptable=True,

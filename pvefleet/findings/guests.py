@@ -35,7 +35,10 @@ STALE_GUEST_LOCK = Kind(
     "GST-W-0004",
     "a guest has a stale lock",
     "The task that locked the guest is no longer running: it was killed, it failed, or its node went down. The guest "
-    "cannot be started, migrated or backed up until it is unlocked.",
+    "cannot be started, migrated or backed up until it is unlocked. "
+    "cluster.status reports a lock only if two polls in a row find no task, because one poll can miss a task that has "
+    "just started or ended. It skips nodes without quorum. It also skips the locks mounted and fstrim, which have no "
+    "task even while they are in use. guest.list and cluster.check report the skipped locks too.",
     pvefleet_step(
         "Remove the lock (the command first checks that no task is using the guest)", "pvefleet guest.unlock {subject}"
     ),
@@ -215,7 +218,10 @@ ONBOOT_START_FAILED = Kind(
     "a guest that starts at boot did not start",
     "The guest has onboot set, and its last start since the node booted has failed. Or no start was attempted, because "
     "the node joined the cluster after its boot or pve-guests.service did not run. Proxmox VE does not retry. The "
-    "finding ends when the guest is started, or when onboot is unset.",
+    "finding ends when the guest is started, or when onboot is unset. "
+    "A start that was never attempted is not reported for a template, an HA resource or a held guest, or for a guest "
+    "that was started, stopped, moved or changed since the boot, even by a backup. It is also not reported if the "
+    "node's task index, which holds about 1,000 tasks, does not reach back to the boot.",
     manual_step("Correct the setting or device that the error names"),
     pvefleet_step("Then start the guest", "pvefleet guest.start {subject}"),
 )

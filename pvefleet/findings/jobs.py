@@ -45,8 +45,14 @@ REPLICATION_OVERWRITES_DATA = Kind(
     "next replication would overwrite data on the target",
     "The target has data or snapshots that the source does not have, because the guest ran on the target or that "
     "replica was newer. A run rolls the target back to the last common snapshot, and the rest is lost permanently. "
-    "For a container, reading files or mounting an encrypted dataset also counts as written. The evidence names these "
-    "causes if they cannot be ruled out.",
+    "pvefleet finds writes through the ZFS property 'written'. For a container, reading files or mounting an encrypted "
+    "dataset also counts as written. If the property is not 0, the plan therefore searches the replica for a file "
+    "whose ctime is later than the last replication snapshot. The search writes nothing and relies on synchronized "
+    "clocks. It stops after 4 seconds per node, or later on an overloaded node. "
+    "In two cases, real changes cannot be ruled out, and the evidence gives the written size and its possible harmless "
+    "causes. First, the search is incomplete if the replica is too large, unmounted or locked. If the job is enabled, "
+    "a failover then uses the replica as it is, with a note. Second, the guest may have run on the target if the job "
+    "is disabled, or has never succeeded from the guest's current node.",
     manual_step("add --accept JOB-E-0005:{subject}='why'", condition="To discard the data"),
     pvefleet_step("first salvage it", "pvefleet guest.salvage --node {node} --guests {guest}", condition="To keep it"),
     acceptable=True,

@@ -217,7 +217,10 @@ TRANSFERS_WOULD_FAIL = Kind(
     "NOD-W-0021",
     "migration or replication to the node would fail",
     "Another node cannot log in to the node as root in the way that Proxmox VE does, or the node does not have exactly "
-    "one address in the migration or replication network of datacenter.cfg. The finding names the part that fails.",
+    "one address in the migration or replication network of datacenter.cfg. The finding names the part that fails. "
+    "A plan tests the login at the address in /etc/pve/.members, and in the migration and replication networks. A "
+    "login that connects but takes more than 8 seconds is reported as unknown, and does not block the plan. "
+    "cluster.check and cluster.preflight check only the addresses, without a login.",
     native_step("Show the addresses on {subject}", "ip -brief address show", node="{subject}"),
     acceptable=True,
 )

@@ -26,7 +26,9 @@ MAPPING_MISSING = Kind(
     "SBY-E-0003",
     "a storage or bridge of the guest does not exist on the standby",
     "The guest's backup names a storage or bridge of the other cluster, and no mapping replaces it with one that "
-    "exists here.",
+    "exists here. "
+    "Proxmox VE restores all disks of a VM to one storage. If the disks are mapped to different storages, all go to "
+    "the storage of the largest disk, and the plan says so.",
     manual_step("Add {options} to the command, or add the mapping to the standby table of hosts.toml"),
     native_step("List the storages and bridges on {node}", "pvesm status; ip -br link show type bridge", node="{node}"),
 )
@@ -58,8 +60,11 @@ COUNTERPART_MAY_RUN = Kind(
 ACTIVE_AT_BOTH_SITES = Kind(
     "SBY-E-0006",
     "guests run or would start at both sites",
-    "The standby has taken these guests over, but the old site responds again and has not disabled them. Its "
-    "instances have outdated data, and their backups could displace the current ones.",
+    "The standby has taken these guests over, but the old site responds again and has not disabled them. Its instances "
+    "have outdated data, and their backups could displace the current ones. "
+    "Only the standby knows about a takeover. On the old site, reports and changes do not check the standby until you "
+    "hold the guests there. The agent does not read the other site, so it sends no alert. If a guest is started at "
+    "both sites at the same moment, the checks can pass at both.",
     pvefleet_step(
         "Shut down and hold the guests on {subject}", "pvefleet -H @{subject} guest.shutdown {guests} --hold-for {here}"
     ),
@@ -119,7 +124,9 @@ HELD_FOR_OTHER_SITE = Kind(
     "SBY-I-0021",
     "guests are held for another cluster",
     "HA, onboot, replication and backups are disabled for these guests, because they also exist in another cluster. "
-    "guest.start releases a guest once the other cluster is confirmed off, or has stopped and held its instance.",
+    "guest.start releases a guest once the other cluster is confirmed off, or has stopped and held its instance. "
+    "Only guest.start ends a hold, so a guest that stays off gets no backups. A hold does not prevent a start with qm "
+    "start or in the web interface.",
     pvefleet_step(
         "start them here",
         "pvefleet -H @{here} guest.start {guests} --plan",
