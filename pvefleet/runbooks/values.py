@@ -1,4 +1,4 @@
-"""The cluster as runbook templates see it. The names that docs/runbooks.md lists are a stable interface."""
+"""The cluster as runbook templates see it. The names that docs/writing-runbooks.md lists are a stable interface."""
 
 from __future__ import annotations
 

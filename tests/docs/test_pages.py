@@ -30,7 +30,15 @@ from tests.support.outcomes import advice_after_success
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = sorted((ROOT / "docs").glob("*.md"))
 PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "SECURITY.md", *DOCS]
-DEVELOPER_PAGES = {"architecture.md", "design.md", "development.md", "lab.md", "procedures.md", "testing-procedures.md"}
+DEVELOPER_PAGES = {
+    "architecture.md",
+    "design.md",
+    "development.md",
+    "lab.md",
+    "procedures.md",
+    "stored-formats.md",
+    "testing-procedures.md",
+}
 GENERATED_PAGES = {"commands.md", "findings.md"}
 MANUAL = [page for page in DOCS if page.name not in DEVELOPER_PAGES | GENERATED_PAGES]
 

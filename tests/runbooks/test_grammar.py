@@ -19,7 +19,7 @@ from pvefleet.runbooks.runbook import RunbookError
 from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue
 from tests.support.runbooks import FRONT_MATTER, fill_test_runbook, parse_test_runbook
 
-PAGE = (Path(__file__).parents[2] / "docs/runbooks.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/writing-runbooks.md").read_text()
 NODE = '[parameters.node]\nis = "node"\nabout = "which"\n'
 WORD = '[parameters.word]\nabout = "anything"\n'
 
