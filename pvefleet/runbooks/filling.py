@@ -135,7 +135,7 @@ def _evaluate(piece: Piece, templates: Templates) -> Any:
         return templates.value(piece)
     line = Piece(with_plain_prompt(templates.file, match["command"], piece.line), piece.line)
     test = _native_command(piece, templates.text(line, "native").strip(), templates)
-    words = templates.text(Piece(match["words"], piece.line))
+    words = templates.text(piece.description or Piece(match["words"], piece.line))
     if not match["result"]:
         return ConditionSet((Condition(words, test),))
     with templates.errors_at(piece):

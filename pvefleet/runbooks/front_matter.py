@@ -16,7 +16,7 @@ _FRONT_MATTER = re.compile(r"\s*(\+\+\+|---)[ \t]*\n(.*?)^\1[ \t]*$", re.DOTALL 
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
 _SYNONYMS = {"when": "symptoms", "touches": "impact", "takes": "duration"}
 _KEYS_OF_0_2 = (*_SYNONYMS, "for", "next", "fits", "unless", "causes", "parameters")
-_KEYS = (*_KEYS_OF_0_2, *_SYNONYMS.values(), "prerequisites", "values", "rebuilds")
+_KEYS = (*_KEYS_OF_0_2, *_SYNONYMS.values(), "prerequisites", "values", "rebuilds", "translates")
 _MAX_DEPTH = 4
 _YAML_ALIAS = "an anchor or alias (& or *) is not supported"
 

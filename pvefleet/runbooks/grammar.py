@@ -63,6 +63,7 @@ def parse_runbook(text: str, *, name: str, language: str, file: str) -> Runbook:
         unless=front.texts("unless"),
         causes=front.texts("causes"),
         rebuilds=front.flag("rebuilds"),
+        translates=front.text("translates"),
         clusters=front.text("for"),
         then=front.text("next"),
         lab=head.lab,

@@ -19,7 +19,8 @@ from pvefleet.fleet.environment import Environment, expand_path
 from pvefleet.fleet.paths import hosts_toml_in_use, project_root
 from pvefleet.fleet.toml_file import toml_text
 from pvefleet.runbooks import grammar
-from pvefleet.runbooks.runbook import Runbook
+from pvefleet.runbooks.runbook import Runbook, RunbookError
+from pvefleet.runbooks.translation import apply_translation
 
 ENGLISH = "en"
 _TRANSLATED = {".fr.md": "fr"}
@@ -52,7 +53,24 @@ class RunbookFile:
     """True if the operator named this path on the command line."""
 
     def read(self) -> Runbook:
-        """Parse the file. Raise UsageError if it cannot be read or is not a valid runbook."""
+        """Parse the file, and its original if it has only prose. Raise UsageError if one is unreadable or invalid."""
+        runbook = self._parse()
+        return apply_translation(self._original(runbook).read(), runbook) if runbook.translates else runbook
+
+    def _original(self, translation: Runbook) -> RunbookFile:
+        """Return the English file next to this one, or else the shipped runbook that *translation* names."""
+        wanted = translation.translates
+        if self.language == ENGLISH:
+            raise RunbookError(translation.file, wanted.line, f"a translation must be named {self.name}.fr.md")
+        neighbors = _files(self.place.parent, own=True) if self.own and isinstance(self.place, Path) else ()
+        for name, candidates in ((self.name, neighbors), (wanted.text, _files(_shipped_directory(), own=False))):
+            for file in candidates:
+                if (file.name, file.language) == (name, ENGLISH):
+                    return file
+        message = f"translates: there is no {self.name}.md next to this file, and no included runbook {wanted.text}"
+        raise RunbookError(translation.file, wanted.line, message)
+
+    def _parse(self) -> Runbook:
         place = self.place
         if isinstance(place, Path):
             if self.own and not self.typed:
@@ -88,8 +106,7 @@ def _refuse_oversized(file: Path) -> None:
 
 def library(environment: Environment) -> dict[str, dict[str, RunbookFile]]:
     """Return all runbook files by name and language. A custom runbook replaces a shipped one in all languages."""
-    packed = files("pvefleet") / "_bundled" / "runbooks"
-    shipped = packed if packed.is_dir() else project_root() / "runbooks"
+    shipped = _shipped_directory()
     hosts = hosts_toml_in_use(environment)
     found = _by_name(_files(shipped, own=False))
     if hosts is not None and str((hosts.parent / "runbooks").resolve()) != str(Path(str(shipped)).resolve()):
@@ -114,6 +131,11 @@ def named(environment: Environment, name: str) -> dict[str, RunbookFile]:
 def in_language(versions: dict[str, RunbookFile], language: str) -> RunbookFile:
     """Return the file in *language*, or the file in another language if there is no translation."""
     return versions.get(language) or next(iter(versions.values()))
+
+
+def _shipped_directory() -> Traversable:
+    packed = files("pvefleet") / "_bundled" / "runbooks"
+    return packed if packed.is_dir() else project_root() / "runbooks"
 
 
 def _file(place: Traversable, *, own: bool) -> RunbookFile:

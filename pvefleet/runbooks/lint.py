@@ -66,7 +66,7 @@ def lint_errors(
     check_shell: ShellChecker = lambda _: (),
 ) -> Iterator[str]:
     """Yield the errors in one runbook file. *guests* are the existing VMIDs, or None if they are unknown."""
-    yield from runbook.ignored
+    yield from (*runbook.ignored, *runbook.translation_gaps)
     parameter_codes = (code for parameter in runbook.parameters for code in parameter.codes)
     for code in (*runbook.fits, *runbook.unless, *runbook.causes, *parameter_codes):
         if not any(kind.startswith(code) for kind in CATALOGUE):
@@ -174,7 +174,9 @@ def _native_commands(step: FilledStep) -> tuple[NativeCommand, ...]:
 
 
 def translation_errors(base: Runbook, other: Runbook) -> Iterator[str]:
-    """Yield an error wherever the translation *other* would behave differently from the original runbook."""
+    """Yield an error wherever *other*, a translation with its own commands, behaves differently from *base*."""
+    if other.translation_file:
+        return
     if _front_matter(base) != _front_matter(other):
         yield f"{other.file}: the parameters, values, prerequisites or selection differ from {base.name}.md"
     if len(base.steps) != len(other.steps):

@@ -49,7 +49,7 @@ def lint_runbooks(fleet: Fleet, commands: ChildCommands, name: str) -> LintRepor
     code = ExitCode.CRITICAL if errors else ExitCode.OK
     notes = [] if guests else [_NO_GUESTS]
     notes += [f"Shell commands were not checked. {shellcheck.problem}"] if shellcheck.problem else []
-    return LintReport(fleet.cluster, sum(map(len, runbooks)), tuple(errors), tuple(notes), code)
+    return LintReport(fleet.cluster, sum(map(len, runbooks)), tuple(dict.fromkeys(errors)), tuple(notes), code)
 
 
 @dataclass

@@ -137,13 +137,19 @@ class RunbookContext:
             taken_at=self.facts.taken_at,
             runbook=self.filled(resolved, error),
             findings=matching.matching_findings(runbook, self.templates, self.findings),
-            notes=(*self.notes, *runbook.ignored),
+            notes=(*self.notes, *_file_notes(runbook)),
             refusal=""
             if applies_to_cluster(runbook, self.templates) or not self.facts.responding_nodes
             else not_applicable,
             next_command=matching.run_command_line(runbook, resolved, self.given, self.accept),
-            file=runbook.file if runbook.own else "",
+            file=(runbook.translation_file or runbook.file) if runbook.own else "",
         )
+
+
+def _file_notes(runbook: Runbook) -> tuple[str, ...]:
+    """Return the problems in the runbook's files and, for an operator's translation, the file with its commands."""
+    origin = [f"The commands come from {runbook.file}."] if runbook.own and runbook.translation_file else []
+    return (*origin, *runbook.ignored, *runbook.translation_gaps)
 
 
 def load_runbook_context(fleet: Fleet, name: str, settings: Sequence[str], language: str) -> RunbookContext:
@@ -194,7 +200,7 @@ def printable_runbook(
         taken_at=context.facts.taken_at,
         nodes=tuple(NodeAddresses(node.pve, node.login, tuple(node.links.values()), node.bmc) for node in nodes),
         copies=tuple(context.filled(copy, SourceUnread) for copy in variants),
-        notes=(*context.notes, *runbook.ignored),
+        notes=(*context.notes, *_file_notes(runbook)),
         guests=tuple(
             GuestRow(
                 guest.id,

@@ -14,7 +14,7 @@ DEFAULT_STEP_TIMEOUT = 120.0
 
 
 class RunbookError(UsageError):
-    """A runbook violates the syntax in docs/runbooks.md. The message names the file and the line."""
+    """A runbook violates the syntax in docs/writing-runbooks.md. The message names the file and the line."""
 
     def __init__(self, file: str, line: int, what: str, *, hint: Hint = ()) -> None:
         hint = hint or pvefleet_step(
@@ -26,10 +26,17 @@ class RunbookError(UsageError):
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """A template or an expression, and the line of the file on which it starts."""
+    """A template or an expression, and the line of the file on which it starts.
+
+    Attributes:
+        file: the path of the translation, if the piece is from one.
+        description: for a check, the translation of its description.
+    """
 
     text: str = ""
     line: int = 1
+    file: str = ""
+    description: Piece | None = None
 
     def __bool__(self) -> bool:
         return bool(self.text)
@@ -68,7 +75,7 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True)
 class WrittenStep:
-    """A step as written in the file; docs/runbooks.md explains its parts. *when* is the file's ``if`` item."""
+    """A step as written in the file; docs/writing-runbooks.md explains its parts. *when* is its ``if`` item."""
 
     title: Piece
     prose: tuple[Piece, ...] = ()
@@ -91,7 +98,7 @@ class Runbook:
     """A parsed runbook file.
 
     Attributes:
-        file: the file's path, for messages.
+        file: the path of the file with the commands, for messages.
         when: when to use the runbook.
         touches: the possible impact, and what is affected.
         takes: the typical duration.
@@ -107,6 +114,9 @@ class Runbook:
         ignored: an error for each text that looks like a command or an item but has no effect.
         is_of_0_2: whether release 0.2.0 accepted the file. If so, it still runs in spite of *ignored*.
         rebuilds: whether the runbook reinstalls all nodes, so that the cluster's fingerprint changes during its run.
+        translates: for a file that has only prose, the name of the English runbook.
+        translation_file: the path of such a file, once its prose is applied to the English runbook.
+        translation_gaps: a message for each text that the translation lacks, or whose original no longer exists.
     """
 
     name: str
@@ -131,6 +141,9 @@ class Runbook:
     ignored: tuple[str, ...] = ()
     is_of_0_2: bool = False
     rebuilds: bool = False
+    translates: Piece = Piece()
+    translation_file: str = ""
+    translation_gaps: tuple[str, ...] = ()
 
     @property
     def site_parameter(self) -> Parameter | None:

@@ -27,6 +27,8 @@ _FENCES_OF_0_2 = {"sh": "pvefleet", "console": "native"}
 _SHELLS = ("sh", "bash", "shell", "zsh", "console", "shell-session", "sh-session", "terminal")
 MANUAL = "manual"
 """The word after a fence's language that marks native commands as the equivalent of the step's pvefleet commands."""
+TEXT_BLOCK_INDENT = "    "
+"""Starts each piece of prose that is a line of a ``text`` block."""
 _NOT_RUN = "this command is only displayed; put it in a ```console or ```sh block to run it, or in a ```text block"
 
 
@@ -120,7 +122,7 @@ class PartReader:
         info, line = block.info.strip() if block.type == "fence" else "", line_of(block)
         language, *words = info.lower().split() or [""]
         if info == "text":
-            yield from (Part("prose", Piece(f"    {text}", line)) for text in block.content.splitlines())
+            yield from (Part("prose", Piece(TEXT_BLOCK_INDENT + text, line)) for text in block.content.splitlines())
             return
         if language not in _SHELLS or words not in ([], [MANUAL]):
             message = "mark this code block as ```sh (pvefleet commands), ```console (native commands) or ```text"

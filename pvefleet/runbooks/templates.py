@@ -138,14 +138,15 @@ class Templates:
     @contextmanager
     def errors_at(self, piece: Piece) -> Iterator[None]:
         """Report any failure inside the block as a RunbookError at the line of *piece*."""
+        file = piece.file or self.file
         try:
             with charged_to(self.budget):
                 yield
         except TemplateSyntaxError as error:
-            raise RunbookError(self.file, piece.line + error.lineno - 1, str(error.message)) from error
+            raise RunbookError(file, piece.line + error.lineno - 1, str(error.message)) from error
         except (RecursionError, SyntaxError, MemoryError) as error:
             # Python's compiler raises the last two for code that is nested too deeply.
-            raise RunbookError(self.file, piece.line, "the template is nested too deeply, or calls itself") from error
+            raise RunbookError(file, piece.line, "the template is nested too deeply, or calls itself") from error
         except (
             TemplateError,
             AssertionError,
@@ -155,4 +156,4 @@ class Templates:
             TypeError,
             ValueError,
         ) as error:
-            raise RunbookError(self.file, piece.line, str(error)) from error
+            raise RunbookError(file, piece.line, str(error)) from error

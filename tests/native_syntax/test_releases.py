@@ -12,6 +12,7 @@ import pytest
 from pvefleet.engine.procedure import Step
 from pvefleet.runbooks.filling import fill_runbook, templates_for
 from pvefleet.runbooks.grammar import parse_runbook
+from pvefleet.runbooks.library_command import SHIPPED
 from pvefleet.runbooks.parameters import resolve_parameters
 from pvefleet.runbooks.values import cluster_values
 from tests.findings.cases.table import CASES
@@ -102,16 +103,16 @@ def test_a_fix_uses_only_commands_of_its_release(case) -> None:
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("path", sorted(Path("runbooks").glob("*.md")), ids=lambda path: path.stem)
-def test_a_runbook_uses_only_commands_of_its_release(path: Path) -> None:
-    name, _, language = path.stem.partition(".")
+@pytest.mark.parametrize("name", sorted(SHIPPED))
+def test_a_runbook_uses_only_commands_of_its_release(name: str) -> None:
+    path = Path("runbooks", f"{name}.md")
     for release in sampled_releases():
         install(world := with_a_recovered_guest(), release)
         values = cluster_values(failover_facts(world), fleet_of(world).entries)
         # Every step is rendered whatever the cluster's state, unless its condition excludes the release.
         sections = path.read_text().split("\n## ")
         kept = (text for text in sections if release >= "9.2" or not re.search("- if: .*(?<!not )can_disarm", text))
-        runbook = parse_runbook("\n## ".join(kept), name=name, language=language or "en", file=path.name)
+        runbook = parse_runbook("\n## ".join(kept), name=name, language="en", file=path.name)
         parameters = resolve_parameters(runbook, templates_for(runbook, values, str), {})
 
         steps = fill_runbook(runbook, parameters, all_steps=True).steps

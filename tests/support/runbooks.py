@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cache
+from pathlib import Path
 from typing import Any
 
 from pvefleet.runbooks import grammar
 from pvefleet.runbooks.filled import FilledRunbook
 from pvefleet.runbooks.filling import fill_runbook, templates_for
+from pvefleet.runbooks.library_command import RunbookFile
 from pvefleet.runbooks.parameters import resolve_parameters
 from pvefleet.runbooks.runbook import Runbook
 from pvefleet.runbooks.values import cluster_values
@@ -15,12 +18,19 @@ from tests.support.failover_world import failover_facts, make_failover_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
 
+SHIPPED_DIRECTORY = Path(__file__).parents[2] / "runbooks"
 FRONT_MATTER = '+++\nwhen = "now"\ntouches = "nothing"\ntakes = "1 minute"\n{}+++\n# Title\n'
 """The front matter and title. They take six lines if no further keys are inserted."""
 
 
 def parse_test_runbook(body: str, front: str = "") -> Runbook:
     return grammar.parse_runbook(FRONT_MATTER.format(front) + body, name="own", language="en", file="own.md")
+
+
+@cache
+def shipped_runbook(name: str, language: str = "en") -> Runbook:
+    file = f"{name}.md" if language == "en" else f"{name}.{language}.md"
+    return RunbookFile(name, language, SHIPPED_DIRECTORY / file, own=False).read()
 
 
 def with_a_dead_node() -> World:
