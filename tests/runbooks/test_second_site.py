@@ -129,7 +129,7 @@ def step_of(runbook: FilledRunbook, title: str) -> FilledStep:
 def test_site_lost_runbook_takes_its_default_restore_options_from_the_standby_configuration() -> None:
     options = (
         "--from prod --backups nas --map-storage local-zfs=tank --map-bridge vmbr0=vmbr1 "
-        "--off '@prod=power cut at the site'"
+        "--off '@prod=confirmed in runbook site-lost'"
     )
 
     runbook = Sites().lose_prod().shown("site-lost", "new_vmids=103=203")
