@@ -65,7 +65,7 @@ def print_status(report: StatusReport, console: Console) -> None:
         print_link_matrix(report.links, [node.name for node in report.nodes], console)
     console.print()
     print_report_findings(report, console)
-    if report.nodes_read:
+    if report.nodes_read and shows_all_columns(console):
         console.print(Text(ONLY_IN_CHECK, "unseen"))
     if report.exit_code is ExitCode.OK:
         print_advice("Complete daily check: ", suggest(f"{PROGRAM} cluster.check"), console)

@@ -1,10 +1,15 @@
-"""The last line of ``cluster.status`` names every subject that only ``cluster.check`` examines."""
+"""``cluster.status -o wide`` names every subject that only ``cluster.check`` examines."""
 
 from __future__ import annotations
 
+import io
+
 from pvefleet.status.check import checked_sections
+from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
-from pvefleet.status.view import ONLY_IN_CHECK
+from pvefleet.status.view import ONLY_IN_CHECK, print_status
+from pvefleet.views.console import console
+from tests.support.in_memory.world import World
 
 SUBJECTS = {
     "alert-status": {"alerts"},
@@ -41,3 +46,11 @@ def test_the_status_footer_lists_every_subject_that_only_cluster_check_covers() 
     listed = ONLY_IN_CHECK.partition(": ")[2].removesuffix(".").split(", ")
 
     assert set(listed) == {subject for section in omitted for subject in SUBJECTS[section.name]}
+
+
+def test_wide_status_prints_the_footer() -> None:
+    out = io.StringIO()
+
+    print_status(status_report(World(3).facts()), console(out, 300, wide=True))
+
+    assert ONLY_IN_CHECK in out.getvalue()

@@ -73,9 +73,6 @@ WARNING   corosync link 1 between pve01 and pve03 is down  [LNK-W-0001]
           fix: Check the cable, the switch port and the firewall (UDP port 5405
           and above). Test the link on pve01:
             ping -c 3 -I 10.78.0.1 10.78.0.3
-Only in cluster.check: SMART, kernel, network, firewall, Ceph, backups,
-snapshots, guest configs, stalled tasks, failover, replica coverage, RAID, SAN,
-storages, topology, host settings, TLS, alerts, power loss.
 """
     )
 
@@ -197,5 +194,4 @@ def test_an_ok_status_states_its_scope_and_points_to_the_complete_check(monkeypa
     lines = text(status_report(World(3).facts()), monkeypatch).splitlines()
 
     assert lines[0] == "OK  lab: 3 of 3 nodes, quorate, no problems found with basic checks"
-    assert lines[-4].startswith("Only in cluster.check: SMART, kernel, network")
-    assert lines[-1] == "Complete daily check: fab cluster.check"
+    assert lines[-2:] == ["No problems found.", "Complete daily check: fab cluster.check"]
