@@ -35,7 +35,7 @@ def print_recover(report: RecoverReport, console: Console) -> None:
     for method in report.ways:
         console.print(Text.assemble((f"{method.name or '-':<{_INDENT}}", "title"), method.does))
         console.print(indented(Text(f"impact: {method.costs}"), _INDENT))
-        console.print(indented(Text(method.command, "hint"), _INDENT), soft_wrap=True)
+        console.print(Text(" " * _INDENT + method.command, "hint"), soft_wrap=True)
     if report.findings:
         console.print()
         print_findings(report.findings, console, if_none="")

@@ -14,7 +14,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.plain_text import spans, strip_markup, table_cells
 from pvefleet.runbooks.report import LintReport, RehearsalReport, RunbookListReport, RunbookReport
-from pvefleet.views.console import print_labeled, table
+from pvefleet.views.console import print_command, print_labeled, print_message, table
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.run import FAILED, phase_label
@@ -31,7 +31,7 @@ def print_list(report: RunbookListReport, console: Console) -> None:
         print_labeled(f"{runbook.name}: ", "title", Text(runbook.when), console)
         more = f", and {len(runbook.fits) - 1} more" if runbook.fits[1:] else ""
         print_labeled("  matches: ", "warn", Text(f"{runbook.fits[0]}{more}"), console)
-        print_labeled("  ", "", Text(runbook.command, "hint"), console)
+        console.print(Text(f"  {runbook.command}", "hint"), soft_wrap=True)
     others = [runbook for runbook in report.runbooks if not runbook.fits]
     if fitting:
         # List only the names, so that the matching runbooks stay on the screen.
@@ -162,11 +162,11 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
     for finding in report.findings:
         print_labeled("matches: ", "warn", Text(finding.message), console)
     for note in report.notes:
-        print_labeled("note: ", "warn", Text(note), console)
+        print_message("note: ", "warn", Text(note), console)
     if report.refusal:
         print_labeled("refused: ", "bad", Text(report.refusal), console)
     elif report.next_command:
-        print_labeled("next: ", "hint", Text(report.next_command), console)
+        print_command(report.next_command, console, lead="next: ")
 
 
 def print_lint(report: LintReport, console: Console) -> None:
@@ -174,7 +174,7 @@ def print_lint(report: LintReport, console: Console) -> None:
     for mistake in report.mistakes:
         console.print(Text(mistake), soft_wrap=True)
     for note in report.notes:
-        print_labeled("note: ", "warn", Text(note), console)
+        print_message("note: ", "warn", Text(note), console)
     errors = count(len(report.mistakes), "error") if report.mistakes else "no errors"
     console.print(
         Text(

@@ -15,6 +15,7 @@ from rich.theme import Theme
 
 from pvefleet.core.advice import Fix, Hint, fix_parts, fix_text, hint_steps, hint_text
 from pvefleet.views.untrusted_text import sanitized
+from pvefleet.views.wrapping import wrap_prose
 
 _THEME = Theme(
     {
@@ -113,9 +114,11 @@ def print_labeled(lead: str, style: str, text: Text, console: Console) -> None:
         # Fast path: almost no line needs wrapping, which is the slowest part of printing.
         console.print(Text.assemble((lead, style), text), no_wrap=True)
         return
-    for number, line in enumerate(text.wrap(console, width) or [Text()]):
-        line.rstrip()
-        console.print(Text.assemble((" " * len(lead) if number else lead, style), line))
+    for number, line in enumerate(wrap_prose(text, width)):
+        # A long word or command gets less indentation if it then fits.
+        spare = console.width - line.cell_len
+        indent = spare if 0 <= spare < len(lead) else len(lead)
+        console.print(Text.assemble((" " * indent if number else lead, style), line), soft_wrap=True)
 
 
 def indented(text: Text, columns: int) -> Padding:
@@ -144,10 +147,10 @@ def print_steps(lead: str, steps: Fix, console: Console, *, style: str = "hint",
         return
     for number, (part, is_command) in enumerate(parts):
         label = " " * len(lead) if number else lead
-        if is_command or not console.is_terminal:
+        if is_command:
             print_command(part, console, lead=label, style=style)
         else:
-            print_labeled(label, style, Text(part), console)
+            print_message(label, style, Text(part), console)
 
 
 def print_advice(lead: str, hint: Hint, console: Console, *, style: str = "hint", own_line: bool = False) -> None:
@@ -156,20 +159,20 @@ def print_advice(lead: str, hint: Hint, console: Console, *, style: str = "hint"
     if any(step.command for step in steps):
         print_steps(lead, steps, console, style=style, own_line=own_line)
     else:
-        _print_message(lead, style, hint_text(steps), console)
+        print_message(lead, style, Text(hint_text(steps)), console)
 
 
-def _print_message(lead: str, style: str, text: str, console: Console) -> None:
-    # Text after a colon may be meant for pasting or for a search engine, so it gets no line breaks.
-    if console.is_terminal and ": " not in text:
-        print_labeled(lead, style, Text(text), console)
+def print_message(lead: str, style: str, text: Text, console: Console) -> None:
+    """Print an error, a note or advice. It is wrapped only on a terminal, so that grep finds all of it in a log."""
+    if console.is_terminal:
+        print_labeled(lead, style, text, console)
     else:
-        print_command(text, console, lead=lead, style=style)
+        console.print(Text.assemble((lead, style), text), soft_wrap=True)
 
 
 def print_error(message: str, hint: Hint = ()) -> None:
     """Print an error message and a hint to standard error. The label is red on a terminal."""
     target = console(sys.stderr)
-    _print_message("error: ", "bad", sanitized(message), target)
+    print_message("error: ", "bad", Text(sanitized(message)), target)
     if hint:
         print_advice("  hint: ", sanitized(hint), target, own_line=True)

@@ -64,8 +64,16 @@ def present_page(report: Any, page: Callable[[Any], str]) -> None:
 
 
 def present_note(text: str) -> None:
-    """Print a note to standard error."""
-    sys.stderr.write(f"note  {one_line(with_local_times(text))}\n")
+    """Print a note to standard error. It is wrapped only on a terminal."""
+    lead, lines = "note  ", [one_line(with_local_times(text))]
+    if sys.stderr.isatty():
+        from rich.text import Text
+
+        from pvefleet.views.console import console
+        from pvefleet.views.wrapping import wrap_prose
+
+        lines = [line.plain for line in wrap_prose(Text(lines[0]), console(sys.stderr).width - len(lead))]
+    sys.stderr.write(lead + f"\n{' ' * len(lead)}".join(lines) + "\n")
 
 
 def present_next(report: Any, views: Views, *, output: Output, cluster: str = "", taken_at: str = "") -> bool:

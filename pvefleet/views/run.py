@@ -228,9 +228,10 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
     for guest in guests:
         if not (guest.target or guest.how):
             stays = f"stays on {guest.source}" if guest.source else "is not moved"
-            console.print(Text.assemble((f"{guest.guest} {guest.name}".rstrip() + f" {stays}: ", "bad"), guest.why))
+            label = f"{guest.guest} {guest.name}".rstrip()
+            print_labeled("", "", Text.assemble((f"{label} {stays}: ", "bad"), guest.why), console)
             for other in guest.rejected:
-                console.print(Text(f"      {other}", "unseen"))
+                print_labeled("      ", "", Text(other, "unseen"), console)
 
 
 def _print_restores(guests: Sequence[GuestMove], console: Console) -> None:

@@ -8,6 +8,7 @@ from rich.text import Text
 
 from pvefleet.access.discovery.report import DiscoveryReport, DiscoveryState, Listed
 from pvefleet.status.view import print_status
+from pvefleet.views.console import print_message
 from pvefleet.views.heading import print_headline, print_next
 from pvefleet.views.headline import headline
 
@@ -29,7 +30,7 @@ def print_discovery(report: DiscoveryReport, console: Console) -> None:
         console.print()
     only_keys = report.state is DiscoveryState.WOULD and not report.lines
     template = _KEYS_ALONE if only_keys else _FILE[report.state]
-    console.print(Text(template.format(report.path)), soft_wrap=True)
+    print_message("", "", Text(template.format(report.path)), console)
     if report.state is DiscoveryState.WOULD and report.lines:
         console.print()
         for line in report.lines:
@@ -56,4 +57,4 @@ def _print_nodes(report: DiscoveryReport, console: Console) -> None:
     console.print(table)
     for node in report.nodes:
         if node.note:
-            console.print(Text(f"{node.name}: {node.note}"), soft_wrap=True)
+            print_message("", "", Text(f"{node.name}: {node.note}"), console)

@@ -11,6 +11,7 @@ from rich.text import Text
 
 from pvefleet.core.formatting import count, one_line
 from pvefleet.diagnosis.logs.report import LogLine, LogSource, LogsReport
+from pvefleet.views.console import print_message
 from pvefleet.views.local_time import local_time
 
 _STYLE: dict[int | None, str] = {0: "bad", 1: "bad", 2: "bad", 3: "bad", 4: "warn"}
@@ -37,10 +38,10 @@ def print_logs(report: LogsReport, console: Console) -> Iterator[None]:
         yield
     for source in report.nodes:
         if source.error and not source.told:
-            console.print(Text(source.error, "bad"), soft_wrap=True)
+            print_message("", "", Text(source.error, "bad"), console)
         elif source.cut and not older:
             text = f"{source.node}: showing only the newest {count(source.lines, 'message')}; use --lines to see more"
-            console.print(Text(text, "warn"), soft_wrap=True)
+            print_message("", "", Text(text, "warn"), console)
     if older:
         console.print(Text(_not_shown(report.nodes, older, errors), "hint"), soft_wrap=True)
     if not any(source.lines or source.error or source.told for source in report.nodes):

@@ -8,6 +8,7 @@ from rich.text import Text
 from pvefleet.core.formatting import count
 from pvefleet.recovery.backup.contents import PEERS
 from pvefleet.recovery.backup.report import BackupReport, BackupRow
+from pvefleet.views.console import print_message
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _MAX_LISTED = 10
@@ -22,7 +23,7 @@ def print_backup(report: BackupReport, console: Console) -> None:
     print_rows(columns, [_row(row) for row in report.nodes], console)
     for row in report.nodes:
         for warning in row.warnings:
-            console.print(Text(f"{row.node}: {warning}", "warn"), soft_wrap=True)
+            print_message("", "", Text(f"{row.node}: {warning}", "warn"), console)
     if removed := {name for row in report.nodes for name in row.removed}:
         console.print(Text(f"Removed {count(len(removed), 'older backup')} from the nodes."))
     fetched = [row.fetched for row in report.nodes if row.fetched]
@@ -37,7 +38,7 @@ def print_backup(report: BackupReport, console: Console) -> None:
     if report.removed:
         console.print(Text(f"Removed {count(len(report.removed), 'older download')}."))
     for note in report.notes:
-        console.print(Text(note, "warn"), soft_wrap=True)
+        print_message("", "", Text(note, "warn"), console)
     if secrets := sorted({line for row in report.nodes for line in row.secrets if not line.startswith(PEERS)}):
         console.print()
         console.print(Text("The fetched backups are not encrypted, and these settings may contain secrets:", "warn"))

@@ -1,0 +1,51 @@
+"""Break prose into lines without splitting anything that an operator copies: a command, run ID, path or fingerprint.
+
+Advice has its commands in fields, and they get their own lines. This module also protects a command that a sentence
+quotes. It only chooses line breaks, so a wrong match costs no more than a long line.
+"""
+
+from __future__ import annotations
+
+import re
+
+from rich.cells import cell_len
+from rich.text import Text
+
+from pvefleet.core.program import NAME, PROGRAM
+
+_NATIVE_PROGRAMS = (
+    r"apt(?:-get)?|corosync-\w+tool|export|getent|gzip|ha-manager|journalctl|pct|pipx?|pve(?:cm|node|sh|sm|sr)|qm|"
+    r"qmrestore|ssh-keygen|systemctl|ulimit|zfs|zpool"
+)
+_ARGUMENT = r"""(?:'[^']*'|"[^"]*"|\S)+"""
+_COPIED = re.compile(
+    rf"""
+    (?: (?<!\S) (?:{re.escape(PROGRAM)}|{NAME}) (?=\ (?:-|[a-z]+\.[a-z]|explain\ ))
+      | (?:(?<=:\ )|(?<=run\ )|(?<=with\ )) (?:{_NATIVE_PROGRAMS}) (?=\ )
+    )
+    (?: (?<![.,;:]) \ (?!(?:and|or|on|to|failed|timed)\ [^-]|\() {_ARGUMENT} )* # up to the end of the clause
+    | (?<!\S) --[a-z-]+ \ [^\s']* '[^']*'                                       # an option with a quoted value
+    """,
+    re.VERBOSE,
+)
+_WORD = re.compile(r"[^ ]+")
+
+
+def wrap_prose(text: Text, width: int) -> list[Text]:
+    """Return the lines of *text*. A word, command or highlighted code span that exceeds *width* stays on one line."""
+    lines = [line for part in text.split(allow_blank=True) for line in part.divide(_line_starts(part, width))]
+    for line in lines:
+        line.rstrip()
+    return lines
+
+
+def _line_starts(paragraph: Text, width: int) -> list[int]:
+    masked = paragraph.plain
+    code = [(span.start, span.end) for span in paragraph.spans if span.style == "hint"]
+    for start, end in (*code, *(match.span() for match in _COPIED.finditer(masked))):
+        masked = masked[:start] + masked[start:end].replace(" ", "_") + masked[end:]
+    starts = [0]
+    for word in list(_WORD.finditer(masked))[1:]:
+        if cell_len(masked[starts[-1] : word.end()]) > width:
+            starts.append(word.start())
+    return starts[1:]
