@@ -9,11 +9,14 @@ from collections.abc import Callable
 import pytest
 from rich.text import Text
 
+from pvefleet.access.discovery.report import DiscoveredNode, DiscoveryReport, DiscoveryState, Listed
+from pvefleet.access.trust.report import TrustReport, TrustRow, TrustState
 from pvefleet.core.advice import NextStepKind
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.views.console import console, print_advice, print_error, print_labeled
 from pvefleet.views.present import present_note
 from pvefleet.views.wrapping import wrap_prose
+from tests.support.report_output import present
 from tests.support.terminal import render_screen, stderr_on_terminal
 
 RUN = "20261230-213703-63ad"
@@ -67,3 +70,15 @@ def test_every_pvefleet_command_of_the_catalogue_stays_whole_in_a_sentence() -> 
     commands = {step.command for kind in CATALOGUE for step in kind.generic_fix if step.kind is NextStepKind.PVEFLEET}
 
     assert {command for command in commands if wrap_prose(Text(f"run {command}"), 10)[1].plain != command} == set()
+
+
+@pytest.mark.parametrize("width", [60, 80, 120])
+def test_tables_of_host_keys_keep_each_fingerprint_on_one_line(width: int) -> None:
+    node = DiscoveredNode("pve01", Listed.NEW, "192.168.100.101:22", FINGERPRINT, "")
+    key = TrustRow("pve01", TrustState.ADDED, "ssh-ed25519", FINGERPRINT, "")
+    out = io.StringIO()
+
+    present(DiscoveryReport("lab", "hosts.toml", DiscoveryState.WOULD, (node,), ()), out=out, width=width)
+    present(TrustReport("known_hosts", (key,)), out=out, width=width)
+
+    assert out.getvalue().count(FINGERPRINT) == 2

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from rich.console import Console
-from rich.table import Table
 from rich.text import Text
 
 from pvefleet.access.discovery.report import DiscoveryReport, DiscoveryState, Listed
@@ -11,6 +10,7 @@ from pvefleet.status.view import print_status
 from pvefleet.views.console import print_message
 from pvefleet.views.heading import print_headline, print_next
 from pvefleet.views.headline import headline
+from pvefleet.views.rows import Cell, Column, print_rows
 
 _STYLE = {Listed.NEW: "good", Listed.CHANGED: "warn", Listed.NO_MEMBER: "warn"}
 _LABEL = {Listed.SAME: "unchanged", Listed.NO_MEMBER: "not a member"}
@@ -46,15 +46,12 @@ def print_discovery(report: DiscoveryReport, console: Console) -> None:
 
 
 def _print_nodes(report: DiscoveryReport, console: Console) -> None:
-    table = Table(box=None, pad_edge=False, header_style="title", padding=(0, 2, 0, 0))
-    for name in ("NODE", "HOSTS.TOML", "REACHED AT"):
-        table.add_column(name, no_wrap=True)
-    table.add_column("HOST KEY", overflow="fold")
+    columns = [*map(Column, ("NODE", "HOSTS.TOML", "REACHED AT")), Column("HOST KEY", shrink_order=1, below=True)]
+    rows: list[list[Cell]] = []
     for node in report.nodes:
-        reached = Text(node.address) if node.address else Text("-", "unseen")
-        listed = Text(_LABEL.get(node.listed, node.listed.value), _STYLE.get(node.listed, ""))
-        table.add_row(Text(node.name), listed, reached, Text(node.fingerprint or "-"))
-    console.print(table)
+        listed = (_LABEL.get(node.listed, node.listed.value), _STYLE.get(node.listed, ""))
+        rows.append([node.name, listed, node.address or ("-", "unseen"), node.fingerprint or "-"])
+    print_rows(columns, rows, console)
     for node in report.nodes:
         if node.note:
             print_message("", "", Text(f"{node.name}: {node.note}"), console)
