@@ -39,6 +39,7 @@ class Column:
         hide_if_cut: hide the column instead of truncating it, because a truncated number would be misleading.
         free_text: the column contains free text, which is truncated first and then hidden.
         below: print the text below its row instead of hiding it.
+        keep_whole: wrap the other columns first, because the operator copies this column's values.
     """
 
     name: str
@@ -47,6 +48,7 @@ class Column:
     hide_if_cut: bool = False
     free_text: bool = False
     below: bool = False
+    keep_whole: bool = False
 
     @property
     def is_removable(self) -> bool:
@@ -130,9 +132,10 @@ def _fit(columns: Sequence[Column], natural: Sequence[int], space: int) -> list[
         if more > 0 and fitted[index] + more >= _min_width(columns[index], natural[index], 1):
             fitted[index] += more
             spare -= more + gap
+    wraps_first = [not (column.right or column.keep_whole) for column in columns]
     for _ in range(-spare):
-        # Wrap the columns that never shrink, numeric columns last.
-        widest = max(range(len(fitted)), key=lambda index: (fitted[index] > 1, not columns[index].right, fitted[index]))
+        # Wrap the columns that never shrink, numbers and identifiers last.
+        widest = max(range(len(fitted)), key=lambda index: (fitted[index] > 1, wraps_first[index], fitted[index]))
         fitted[widest] = max(1, fitted[widest] - 1)
     return fitted
 

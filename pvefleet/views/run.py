@@ -378,12 +378,12 @@ def print_runs(report: RunListReport, console: Console) -> None:
             left = (str(row.left), "bad") if row.left else ""
             rows.append([row.id, state, steps, left, _summary(row), row.owner])
         columns = [
-            Column("RUN"),
+            Column("RUN", keep_whole=True),
             Column("STATE"),
             Column("STEPS"),
-            Column("TO REVERT", hide_if_cut=True),
-            Column("CHANGE", shrink_order=1),
-            Column("OPERATOR", shrink_order=2),
+            Column("TO REVERT" if any(row.left for row in report.runs) else ""),
+            Column("CHANGE"),
+            Column("OPERATOR", shrink_order=1, hide_if_cut=True),
         ]
         print_rows(columns, rows, console)
         if older:

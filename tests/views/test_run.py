@@ -319,3 +319,15 @@ def test_progress_bar_of_a_resumed_run_counts_the_steps_finished_earlier() -> No
         bar(RunEvent("step", "r", "now", step=str(number), phase="done"))
 
     assert out.getvalue().splitlines()[-1].startswith("100 of 100 steps")
+
+
+@pytest.mark.parametrize("left", [0, 2])
+def test_run_list_shows_the_whole_id_and_change_at_80_columns(left: int) -> None:
+    summary = "restore 4 guests from the backups of lab"
+    row = RunRow("20261230-213703-63ad", "guest.restore", RunState.PARTLY, "root@workstation", "now", (12, 16), left)
+    out = io.StringIO()
+
+    print_runs(RunListReport("dr", (replace(row, summary=summary),), (), (), all_unread=False), console(out, 80))
+
+    assert {row.id, *summary.split()} <= set(out.getvalue().split())
+    assert ("TO REVERT" in out.getvalue()) is bool(left)
