@@ -62,6 +62,7 @@ NODE_UP_TO_DATE = Kind(
     "config_version.",
     remark("No action is needed"),
     pvefleet_step("List the nodes", "pvefleet cluster.nodes"),
+    routine=True,
 )
 
 NO_OTHER_LINK = Kind(

@@ -48,6 +48,7 @@ JOIN_WILL_RESUME = Kind(
     "join either removes the stale entry and starts again, or completes the missing steps.",
     remark("No other action is needed"),
     pvefleet_step("Run the join", "pvefleet -H {subject} cluster.join"),
+    routine=True,
 )
 
 ONLY_MEMBER_MAY_SELF_FENCE = Kind(

@@ -29,6 +29,7 @@ class Kind(str):
         acceptable: whether an operator may accept the risk with ``--accept``.
         per_subject: whether the risk must be accepted for each subject separately, as permanent data loss must.
         report_once: whether a scheduled run reports the finding only when it is new.
+        routine: whether the finding is a note that needs no action. A plan shows it only with ``-o wide``.
     """
 
     name: str
@@ -37,6 +38,7 @@ class Kind(str):
     acceptable: bool
     per_subject: bool
     report_once: bool
+    routine: bool
 
     def __new__(
         cls,
@@ -47,6 +49,7 @@ class Kind(str):
         acceptable: bool = False,
         per_subject: bool = False,
         report_once: bool = False,
+        routine: bool = False,
     ) -> Kind:
         """Return the kind with this code."""
         kind = super().__new__(cls, code)
@@ -57,7 +60,7 @@ class Kind(str):
             acceptable,
             per_subject,
         )
-        kind.report_once = report_once
+        kind.report_once, kind.routine = report_once, routine
         return kind
 
     @property

@@ -18,6 +18,7 @@ ALREADY_A_MEMBER = Kind(
     "The node does not need to join the cluster.",
     remark("No action is needed"),
     pvefleet_step("List the cluster's nodes", "pvefleet cluster.nodes"),
+    routine=True,
 )
 
 CLUSTER_NAME_TAKEN = Kind(

@@ -67,6 +67,7 @@ REPLICATION_RUNS_FIRST = Kind(
     "refuses to delete snapshots until the job has run.",
     remark("Nothing needs to be done; the job is run automatically"),
     pvefleet_step("Show the log of its last run", "pvefleet replication.log --job {subject}"),
+    routine=True,
 )
 
 REPLICATION_BLOCKS_DELETION = Kind(
@@ -118,6 +119,7 @@ GUEST_NOT_LOCKED = Kind(
     "There is no lock to remove.",
     remark("Nothing needs to be done"),
     pvefleet_step("Show the guest", "pvefleet guest.list --guests {subject}"),
+    routine=True,
 )
 
 ROLLBACK_STOPS_GUEST = Kind(
@@ -172,6 +174,7 @@ REPLICAS_ROLLED_BACK = Kind(
     "to the same state as the guest.",
     remark("Nothing needs to be done"),
     pvefleet_step("Check the replicas afterwards", "pvefleet replication.status"),
+    routine=True,
 )
 
 REPLICA_NOT_ROLLED_BACK = Kind(

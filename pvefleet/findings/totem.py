@@ -97,6 +97,7 @@ LINK_TIMERS_NEED_RELOAD = Kind(
     "immediately.",
     remark("No action is needed; the next reload updates the link timers"),
     pvefleet_step("Show the running values", "pvefleet cluster.corosync"),
+    routine=True,
 )
 
 TOTEM_UNCHANGED = Kind(
@@ -105,6 +106,7 @@ TOTEM_UNCHANGED = Kind(
     "Every setting already has the requested value.",
     remark("No action is needed"),
     pvefleet_step("Show the current settings", "pvefleet cluster.corosync"),
+    routine=True,
 )
 
 TOKEN_ADJUSTED = Kind(
@@ -115,6 +117,7 @@ TOKEN_ADJUSTED = Kind(
     "does not grow when nodes are added.",
     remark("No action is needed"),
     pvefleet_step("Show the current settings", "pvefleet cluster.corosync"),
+    routine=True,
 )
 
 TOTEM_WITHOUT_EFFECT = Kind(

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from enum import StrEnum
 
 
@@ -11,8 +14,22 @@ class Output(StrEnum):
     TABLES = "tables"
     JSON = "json"
     WIDE = "wide"
-    """Tables with all columns, however wide the terminal is."""
+    """Tables with all columns, however wide the terminal is, and plans with all details."""
     HTML = "html"
     """One self-contained page."""
     NAME = "name"
     """Only the names, one per line, for use in shell loops."""
+
+
+PLAN_OUTPUT = ContextVar("plan_output", default=Output.TABLES)
+"""The format of a plan that is shown before a prompt. Such a plan is always text."""
+
+
+@contextmanager
+def plan_format(output: Output) -> Iterator[None]:
+    """Apply a task's ``-o wide`` to the plans that the task shows while it runs."""
+    token = PLAN_OUTPUT.set(Output.WIDE if output is Output.WIDE else Output.TABLES)
+    try:
+        yield
+    finally:
+        PLAN_OUTPUT.reset(token)

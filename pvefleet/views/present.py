@@ -14,7 +14,7 @@ from pvefleet.core.errors import Undelivered
 from pvefleet.core.formatting import one_line
 from pvefleet.views.json_output import document, event_line
 from pvefleet.views.local_time import with_local_times
-from pvefleet.views.output import Output
+from pvefleet.views.output import PLAN_OUTPUT, Output
 from pvefleet.views.untrusted_text import sanitized
 
 if TYPE_CHECKING:
@@ -115,7 +115,7 @@ def present_in_place(report: Any, views: Views, *, output: Output, before: Any =
 
 def present_plan(plan: Any, views: Views) -> None:
     """Print a plan before its prompt. It goes to standard error, because standard output is for the result."""
-    sys.stderr.writelines(_text(plan, views, sys.stderr))
+    sys.stderr.writelines(_text(plan, views, sys.stderr, PLAN_OUTPUT.get()))
     sys.stderr.flush()
 
 

@@ -27,8 +27,8 @@ from pvefleet.core.advice import run_next
 from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import count, duration, in_parentheses, listed, span
 from pvefleet.core.program import PROGRAM
-from pvefleet.findings.catalogue import requires_subject_to_accept
-from pvefleet.views.console import print_advice, print_command, print_labeled, print_steps
+from pvefleet.findings.catalogue import kind_by_code, requires_subject_to_accept
+from pvefleet.views.console import print_advice, print_command, print_labeled, print_steps, shows_all_columns
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 
@@ -84,14 +84,7 @@ def print_plan(report: PlanReport, console: Console) -> None:
         print_labeled(f"Plan for {report.cluster or _UNNAMED}: ", "title", summary, console)
     if report.guests:
         print_moves(report.guests, console)
-    many = len(report.steps) > MANY_STEPS
-    for number, step in enumerate(report.steps, 1):
-        condition = " without progress" if step.follows_progress else ""
-        timeout = "" if many else f"  (timeout {duration(step.within)}{condition})"
-        print_labeled(f"{number:>4}. ", "title", Text.assemble(step.title, (timeout, "unseen")), console)
-        # With many steps, only the first step's commands are shown, as an example.
-        for nodes, command in _merged_commands(step.commands) if not many or number == 1 else ():
-            print_labeled("      ", "", Text(f"{', '.join(nodes)}: {command}", "unseen"), console)
+    _print_planned_steps(report, console)
     for line in report.diff:
         console.print(Text(f"      {line}", {"+": "good", "-": "bad"}.get(line[:1], "unseen")))
     _print_packages(report.packages, console, pending=True)
@@ -112,6 +105,21 @@ def print_plan(report: PlanReport, console: Console) -> None:
         print_advice("next: ", advice, console)
 
 
+def _print_planned_steps(report: PlanReport, console: Console) -> None:
+    """Print the steps with their commands. A long plan has example commands, and only a wide plan has timeouts."""
+    wide, examples = shows_all_columns(console), len(report.steps)
+    if not wide and len(report.steps) > MANY_STEPS:
+        examples = 1
+    for number, step in enumerate(report.steps, 1):
+        condition = " without progress" if step.follows_progress else ""
+        timeout = f"  (timeout {duration(step.within)}{condition})" if wide else ""
+        print_labeled(f"{number:>4}. ", "title", Text.assemble(step.title, (timeout, "unseen")), console)
+        for nodes, command in _merged_commands(step.commands) if number <= examples else ():
+            print_labeled("      ", "", Text(f"{', '.join(nodes)}: {command}", "unseen"), console)
+    if any(step.commands for step in report.steps[examples:]):
+        console.print(Text("--wide shows the commands of every step", "unseen"))
+
+
 def print_refused_plan(report: PlanReport, console: Console) -> None:
     """Print the guests and findings of a change that is refused. The error message that follows states the refusal."""
     print_moves(report.guests, console)
@@ -119,9 +127,11 @@ def print_refused_plan(report: PlanReport, console: Console) -> None:
 
 
 def _print_findings(report: PlanReport, console: Console) -> None:
-    """Print the findings, with those that block the plan last."""
+    """Print the findings, with those that block the plan last. Only a wide plan has the routine notes."""
     refusing = report.blocking_findings
     others = (finding for finding in report.findings if finding not in refusing)
+    if not shows_all_columns(console):
+        others = (finding for finding in others if not kind_by_code(finding.code).routine)
     print_findings((*others, *refusing), console, if_none="")
 
 

@@ -78,7 +78,6 @@ def test_run_list_json_is_an_array_and_its_notes_go_to_stderr(
 
 def test_short_plan_shows_every_command_and_a_long_plan_only_the_first() -> None:
     assert render_plan(3).count("qm snapshot") == 3
-    assert "(timeout 4h)" in render_plan(3)
     many = render_plan(50)
     assert many.count("snapshot of VM") == 50
     assert many.count("qm snapshot") == 1
@@ -92,7 +91,7 @@ def test_plan_shows_a_command_shared_by_nodes_once_and_indents_wrapped_lines() -
     assert shown(report, 60).splitlines() == [
         "Plan for lab: add link 1, all pre-checks passed",
         "   1. stage version 2 and its fallback on every node: add",
-        "      link 1  (timeout 5 s)",
+        "      link 1",
         "      pve01, pve02, pve03: corosync -t",
         "      pve01: " + "x" * 30,
         "      " + "y" * 40,
