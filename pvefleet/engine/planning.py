@@ -192,6 +192,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         next_command="" if steps else idle_command,
         impact=procedure.impact(premise, facts) if steps and not refusals else (),
         packages=details.packages,
+        similar_lanes=details.similar_lanes,
     )
     if refusals:
         # If every guest is excluded, the findings that exclude them are what blocks the change.

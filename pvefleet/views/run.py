@@ -108,7 +108,9 @@ def print_plan(report: PlanReport, console: Console) -> None:
 def _print_planned_steps(report: PlanReport, console: Console) -> None:
     """Print the steps with their commands. A long plan has example commands, and only a wide plan has timeouts."""
     wide, examples = shows_all_columns(console), len(report.steps)
-    if not wide and len(report.steps) > MANY_STEPS:
+    if not wide and report.similar_lanes:
+        examples = sum(step.lane == report.steps[0].lane for step in report.steps)
+    elif not wide and len(report.steps) > MANY_STEPS:
         examples = 1
     for number, step in enumerate(report.steps, 1):
         condition = " without progress" if step.follows_progress else ""

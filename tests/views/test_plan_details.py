@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -13,6 +15,8 @@ from pvefleet.core.finding import Severity
 from pvefleet.findings.catalogue import CATALOGUE, kind_by_code
 from pvefleet.views.output import Output, plan_format
 from pvefleet.views.present import present_plan
+from tests.gates.scenarios import SCENARIOS
+from tests.support.report_output import present
 
 
 @pytest.mark.parametrize("output", [Output.TABLES, Output.WIDE])
@@ -36,3 +40,21 @@ def test_the_routine_findings_are_the_notes_whose_fix_asks_for_no_action() -> No
     without_action = {kind for kind in notes if re.search("No (other )?action|Nothing needs", fix_text(kind.fix))}
 
     assert {kind for kind in CATALOGUE if kind.routine} == without_action
+
+
+def plan_of(name: str, directory: Path) -> PlanReport:
+    return SCENARIOS[name].plan(SCENARIOS[name].make_stage(directory)).report
+
+
+def test_plan_of_a_restore_test_shows_the_commands_of_one_guest(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    plan = plan_of("guest.restore --test", tmp_path)
+    plan = replace(plan, steps=tuple(replace(step, lane=lane) for lane in range(3) for step in plan.steps[:2]))
+
+    present_plan(plan, view_of)
+    present(plan, as_json=True)
+
+    document, text = capsys.readouterr()
+    assert (text.count("arm the cleanup timer"), text.count("MARKER"), document.count("MARKER")) == (3, 1, 3)
+    assert "similar_lanes" not in document

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from pvefleet.cluster.runs.package_report import NodePackages
 from pvefleet.core.advice import NextStep, hint_text
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
+from pvefleet.core.stored_names import NOT_STORED
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,12 +98,14 @@ class Details:
         packages: the pending or completed package changes on each node.
         diff: for a plan, the changes to a file as the lines of a unified diff.
         notes: for a run, observations that ask for no action.
+        similar_lanes: for a plan, the commands of the first lane are a sufficient example of all lanes.
     """
 
     guests: tuple[GuestMove, ...] = ()
     packages: tuple[NodePackages, ...] = ()
     diff: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
+    similar_lanes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +146,8 @@ class PlanReport:
     impact: tuple[str, ...] = ()
     packages: tuple[NodePackages, ...] = ()
     advice: tuple[NextStep, ...] = ()
+    similar_lanes: bool = field(default=False, metadata=NOT_STORED)
+    """See :class:`Details`."""
 
     @property
     def blocking_findings(self) -> tuple[Finding, ...]:

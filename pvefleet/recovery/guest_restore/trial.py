@@ -118,6 +118,9 @@ class RunRestoreTests(Procedure[Premise]):
             )
         return (*lines, *unknown_rules_notes(facts))
 
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(similar_lanes=True)
+
     def run_details(self, outcome: Outcome[Premise]) -> Details:
         if outcome.reverted or not outcome.observe:
             return Details()
