@@ -84,16 +84,16 @@ def lanes_with_hold(premise: Premise, lanes: Sequence[Lane], *, action: Action, 
     Nothing is undone, because a start needs evidence about the other cluster.
     """
 
-    def hold_step(id_: str, vmids: Sequence[int], title: str, *, is_stopped: bool = True) -> Step:
+    def hold_step(id_: str, vmids: Sequence[int], *, is_stopped: bool = True) -> Step:
         held_for = hold.HeldFor(site, is_stopped=is_stopped)
         step = hold.hold_step(premise.hold_node, vmids, id=id_, by=by, site=held_for)
-        return replace(step, title=title.format(gates.format_vmids(vmids)))
+        title = f"hold {gates.format_vmids(vmids)} for {site}: disable HA, onboot, replication and backups"
+        return replace(step, title=title)
 
-    title = f"hold {{}} for {site}: disable HA, onboot, replication and backups"
     may_run = [vmid for vmid in premise.to_hold if vmid not in premise.stopped]
-    holds = [hold_step("hold", may_run, title, is_stopped=False)] if may_run else []
+    holds = [hold_step("hold", may_run, is_stopped=False)] if may_run else []
     if premise.stopped:
-        step = hold_step("hold-stopped", premise.stopped, title)
+        step = hold_step("hold-stopped", premise.stopped)
         # An earlier hold does not count if the guest has got onboot or HA again.
         holds.append(
             replace(
@@ -107,7 +107,8 @@ def lanes_with_hold(premise: Premise, lanes: Sequence[Lane], *, action: Action, 
     for lane in lanes:
         steps = [replace(step, undo=None) for step in lane.steps]
         if vmid := vmids.get(steps[0].id):
-            steps.append(hold_step(f"stopped/{vmid}", (vmid,), "record when {} was off"))
+            record = hold_step(f"stopped/{vmid}", (vmid,))
+            steps.append(hold.as_record_update(record, f"record when guest {vmid} was off"))
         yield replace(lane, steps=tuple(steps), wave=lane.wave + 1)
 
 

@@ -58,3 +58,10 @@ def test_plan_of_a_restore_test_shows_the_commands_of_one_guest(
     document, text = capsys.readouterr()
     assert (text.count("arm the cleanup timer"), text.count("MARKER"), document.count("MARKER")) == (3, 1, 3)
     assert "similar_lanes" not in document
+
+
+@pytest.mark.parametrize("name", ["guest.shutdown --hold-for", "guest.restore --from, held guest"])
+def test_step_that_records_a_time_does_not_show_the_action_of_the_hold(tmp_path: Path, name: str) -> None:
+    steps = [step for step in plan_of(name, tmp_path).steps if step.id.startswith(("stopped/", "renew/"))]
+
+    assert {step.commands[0].partition(": ")[2] for step in steps} == {"write the time to the record of held guests"}

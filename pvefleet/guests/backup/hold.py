@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
@@ -146,6 +146,12 @@ def hold_step(
         trust_journal=True,
         cfs_locks=LOCKS,
     )
+
+
+def as_record_update(step: Step, title: str) -> Step:
+    """Describe a :func:`hold_step` for a guest that is already held, where only the record of the hold changes."""
+    commands = tuple(replace(command, note="write the time to the record of held guests") for command in step.act)
+    return replace(step, title=title, act=commands)
 
 
 def release_step(

@@ -237,7 +237,8 @@ class _GuestSteps:
         step = hold.hold_step(
             guest.node, (guest.vmid,), id=f"renew/{guest.vmid}", by=NAME, gate=gate, site=guest.held_for
         )
-        return replace(step, title=f"record the age of the data of {guest.label}", gate_reads=frozenset({TASKS}))
+        step = hold.as_record_update(step, f"record the age of the data of {guest.label}")
+        return replace(step, gate_reads=frozenset({TASKS}))
 
     def _set_aside(self) -> Step:
         guest, old = self.guest, self.guest.old
