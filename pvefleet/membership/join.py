@@ -90,6 +90,10 @@ class JoinCluster(Procedure[JoinPremise]):
     def summary(self) -> str:
         return f"join {', '.join(joiner.name for joiner in self.joiners)} to the cluster"
 
+    def detailed_summary(self, premise: JoinPremise) -> str:
+        names = ", ".join(newcomer.candidate.name for newcomer in premise.newcomers)
+        return f"join {names} to the cluster" if names else self.summary
+
     @property
     def nothing_to_do_reason(self) -> str:
         return f"the cluster already includes {', '.join(joiner.name for joiner in self.joiners)}"

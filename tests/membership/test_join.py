@@ -55,6 +55,7 @@ def test_join_skips_a_node_that_is_already_a_member(tmp_path: Path) -> None:
     plan = plan_join(stage.process("one"), "pve01", "pve03")
 
     assert [(finding.code, finding.subject) for finding in plan.report.findings] == [("PFL-I-0002", "pve01")]
+    assert plan.report.summary == "join pve03 to the cluster"
     assert [step.id for step in plan.report.steps] == ["keys", "join/pve03", "finish/pve03"]
 
 
