@@ -33,13 +33,13 @@ CHANGES = (
 
 
 def cluster(free_gib: float) -> World:
-    """Return a cluster in which VM 100 has a disk of 4 GiB on pve01, and pve03 has a pool of 100 GiB."""
+    """Return a cluster in which VM 100 has a disk of 4 GiB on pve01, and pve03 has a pool of 100 GiB or more."""
     world = make_storage_world(3)
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0,size=4G\n")
     world.add_replicas(100, "pve01")
     free = world.pools.free["pve03"] = int(free_gib * GIB)
     _, listing, _ = world.answer("pve03", "zfs-datasets")
-    used = str(listing).replace("\tfilesystem\t96\t", f"\tfilesystem\t{100 * GIB - free}\t")
+    used = str(listing).replace("\tfilesystem\t96\t", f"\tfilesystem\t{max(0, 100 * GIB - free)}\t")
     world["pve03"].overrides["zfs-datasets"] = (0, used, "")
     return world
 
@@ -76,3 +76,7 @@ def test_replication_and_migration_apply_the_same_free_space_limit(free_gib: flo
     replication = list(capacity_findings(facts, [JobPlace("100-0", "pve01", "pve03")]))
 
     assert (not migration, not replication) == (fits, fits)
+
+
+def test_the_plan_omits_percentages_that_do_not_change() -> None:
+    assert plan(CHANGES[0], 100_000).impact == ("ZFS pool usage rises: rpool on pve03 by 4.0 GiB",)

@@ -54,12 +54,13 @@ def capacity_findings(facts: ClusterFacts, places: Iterable[JobPlace]) -> Iterat
 def usage_lines(facts: ClusterFacts, places: Iterable[JobPlace]) -> tuple[str, ...]:
     """Return a line with the usage of the target pools after the first runs; none if no volume is sent in full."""
     pools = sorted(_target_pools(facts, places), key=lambda pool: -pool.used_share(pool.added))
-    usages = [
-        f"{pool.top.name} on {pool.node} from {pool.used_share():.0%} to {pool.used_share(pool.added):.0%} "
-        f"(+{size(pool.added)})"
-        for pool in pools
-    ]
+    usages = [f"{pool.top.name} on {pool.node} {_growth(pool)}" for pool in pools]
     return (f"ZFS pool usage rises: {listed(usages)}",) if usages else ()
+
+
+def _growth(pool: _TargetPool) -> str:
+    before, after = f"{pool.used_share():.0%}", f"{pool.used_share(pool.added):.0%}"
+    return f"by {size(pool.added)}" if before == after else f"from {before} to {after} (+{size(pool.added)})"
 
 
 def _overflow(pool: _TargetPool) -> str:
