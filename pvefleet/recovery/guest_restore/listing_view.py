@@ -54,7 +54,8 @@ def _taken(backup: ListedBackup) -> tuple[str, str]:
 
 def _rows(report: GuestBackupsReport, guest: GuestBackups, common_zone: str) -> Iterator[tuple[Cell, ...]]:
     name = _UNKNOWN if guest.name is None else guest.name or _NONE
-    node = ("deleted", "warn") if guest.deleted else guest.node or _UNKNOWN
+    # A backup does not show whether its guest was deleted or belongs to another cluster.
+    node = ("absent", "warn") if guest.deleted else guest.node or _UNKNOWN
     if not guest.backups:
         yield (str(guest.vmid), name, node, ("no backup", "warn") if report.complete else _UNKNOWN, *[_NONE] * 6)
     for backup in guest.backups:
@@ -93,7 +94,7 @@ def _summary(report: GuestBackupsReport) -> str:
     points = count(sum(len(guest.backups) for guest in covered), "restore point")
     text = f"{'' if report.complete else 'at least '}{points} of {count(len(covered), 'guest')}"
     if deleted := sum(1 for guest in covered if guest.deleted):
-        text += f" ({deleted} deleted)"
+        text += f" ({deleted} not in this cluster)"
     if report.complete and (uncovered := len(report.guests) - len(covered)):
         text += f"; {count(uncovered, 'guest')} without a backup"
     return f"{text}; {read_text(report)}"

@@ -84,9 +84,9 @@ def test_guest_backups_table_marks_deleted_guests_and_guests_without_a_backup(wo
     text = screen(listed(world))
 
     assert "101 new pve02 no backup" in text
-    assert "200 files deleted 2026-11-21 02:21" in text
+    assert "200 files absent 2026-11-21 02:21" in text
     assert "local on pve01 protected" in text
-    assert "5 restore points of 4 guests (3 deleted); 1 guest without a backup" in text
+    assert "5 restore points of 4 guests (3 not in this cluster); 1 guest without a backup" in text
 
 
 def test_guest_backups_list_is_complete_although_a_shared_storage_is_offline_on_one_node(
