@@ -52,18 +52,23 @@ def parse_time(option: str, text: str, *, now: float, default_zone: tzinfo | Non
     parts = {key: value for key, value in match.groupdict().items() if value} if match else {}
     try:
         moments = _moments(parts, now, default_zone, latest=latest) if parts else []
-        local = [moment.astimezone().strftime(_LAYOUT) for moment in moments]
+        readings = [describe_reading(option, text, moment, local_first=default_zone is None) for moment in moments]
     except (ValueError, OverflowError, OSError):
-        moments, local = [], []
+        moments, readings = [], []
     if not moments:
         examples = f"{option} 03:10, {option} '2026-11-18 03:10' or {option} 2026-11-18T03:10:00Z"
         raise UsageError(f"{option} {text} is not a valid time", hint=f"for example: {examples}")
     if len(moments) > 1:
         choices = " or ".join(f"{option} '{moment:%Y-%m-%d %H:%M:%S %z}'" for moment in moments)
         raise UsageError(f"{option} {text} is ambiguous, because the clocks were set back", hint=f"use {choices}")
-    forms = list(dict.fromkeys((local[0], moments[0].astimezone(UTC).strftime(_LAYOUT))))
-    reading = f"{option} {text} is read as {', which is '.join(forms if default_zone is None else forms[::-1])}"
-    return TypedTime(int(moments[0].timestamp()), "minute" in parts, "second" in parts, reading)
+    return TypedTime(int(moments[0].timestamp()), "minute" in parts, "second" in parts, readings[0])
+
+
+def describe_reading(option: str, text: str, moment: datetime, *, local_first: bool) -> str:
+    """Return a sentence that says which *moment* the typed *text* means, in UTC and in the local time zone."""
+    zones = (None, UTC) if local_first else (UTC, None)
+    forms = dict.fromkeys(moment.astimezone(zone).strftime(_LAYOUT) for zone in zones)
+    return f"{option} {text} is read as {', which is '.join(forms)}"
 
 
 def _moments(parts: dict[str, str], now: float, default_zone: tzinfo | None, *, latest: bool) -> list[datetime]:

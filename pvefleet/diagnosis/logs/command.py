@@ -16,7 +16,7 @@ from pvefleet.core.errors import OutcomeUnknown, UsageError
 from pvefleet.core.node import MAX_OUTPUT_BYTES, Node, Outcome, output_limit_error
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.core.typed_time import parse_time
+from pvefleet.core.typed_time import describe_reading, parse_time
 from pvefleet.diagnosis.logs import recording
 from pvefleet.diagnosis.logs.journals import LogAnswer, LogPoll, LogQuery, NodeLog, logs_report, parse_log_answer
 from pvefleet.diagnosis.logs.report import LogsReport
@@ -46,7 +46,8 @@ _SINCE, _LINES = "1h", "500"
 """The defaults of ``--since`` and ``--lines``."""
 _MAX_LINES = 100_000
 _AGE = re.compile(r"\d+\s*(?:s|sec|m|min|h|d|w)\Z")
-_JOURNAL_TIME = re.compile(r"(?:@\d+(?:\.\d+)?|today|yesterday)\Z")
+_UNIX_TIME = re.compile(r"@\d+(?:\.\d+)?\Z")
+_DAYS_AGO = {"today": 0, "yesterday": 1}
 _WITHOUT_ZONE = re.compile(r"(?:\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d)?)?|\d\d:\d\d(?::\d\d)?)\Z")
 """These times are passed on as typed, because a replay compares them with the recorded text."""
 
@@ -64,11 +65,20 @@ def parse_query(*, unit: str, since: str, grep: str, lines: str, now: float | No
             raise UsageError(f"--unit must be a list of systemd unit names, not {name!r}")
     if _AGE.match(since):
         when = f"-{since.replace(' ', '')}"
+    elif since in _DAYS_AGO:
+        when = since
+        _note_start_of_day(since, now or 0.0)
     else:
-        when = since if _JOURNAL_TIME.match(since) else _parse_since(since, now or 0.0)
+        when = since if _UNIX_TIME.match(since) else _parse_since(since, now or 0.0)
     if not lines.isdecimal() or not 0 < int(lines) <= _MAX_LINES:
         raise UsageError(f"--lines must be a number from 1 to {_MAX_LINES}, not {lines!r}")
     return LogQuery(units, when, grep, int(lines), chosen)
+
+
+def _note_start_of_day(day: str, now: float) -> None:
+    """Tell the operator when ``today`` or ``yesterday`` starts, because journalctl runs in UTC."""
+    midnight = datetime.fromtimestamp((now // 86400 - _DAYS_AGO[day]) * 86400, UTC)
+    present_note(describe_reading("--since", day, midnight, local_first=False))
 
 
 def _parse_since(text: str, now: float) -> str:

@@ -301,3 +301,10 @@ def test_logs_converts_since_to_utc_and_prints_how_it_was_interpreted(
 def test_logs_since_refuses_a_day_that_does_not_exist() -> None:
     with pytest.raises(UsageError, match="is not a valid time"):
         parse_query(unit="", since="2026-02-30", grep="", lines="", now=1790000000)
+
+
+@pytest.mark.parametrize(("since", "day"), [("today", "2026-09-21"), ("yesterday", "2026-09-20")])
+def test_logs_says_that_a_named_day_starts_in_utc(since: str, day: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert parse_query(unit="", since=since, grep="", lines="", now=1790000000).since == since
+
+    assert f"--since {since} is read as {day} 00:00:00 UTC" in capsys.readouterr().err
