@@ -44,9 +44,11 @@ DATA_LOSS_EXCEEDS_RPO = Kind(
     "The newest usable replica is, or may be, older than rpo_seconds in hosts.toml. If the node was only isolated at "
     "first, its guests kept writing until it was powered off.",
     manual_step("consider repairing the node instead", condition="If the failed node's disks are intact"),
-    manual_step("add the time, as in --died 03:10", condition="If you know when it was powered off"),
+    manual_step("repeat your command with --died TIME", condition="If you know when the node was powered off"),
     pvefleet_step(
-        "", "pvefleet guest.failover {lost} --accept FOV-W-0010:{subject}='why'", condition="To accept the data loss"
+        "",
+        "pvefleet guest.failover {lost} --accept FOV-W-0010:{subject}='why'",
+        condition="To accept the data loss instead",
     ),
     acceptable=True,
 )
@@ -171,8 +173,8 @@ NODE_MAY_HAVE_KEPT_RUNNING = Kind(
     "The other nodes only know when the node left the corosync membership. If it was isolated rather than down, its "
     "guests kept writing until it was powered off, and that data is lost as well.",
     pvefleet_step(
-        "add the time, as in --died 03:10, to calculate the data loss up to that minute",
-        "pvefleet guest.failover {subject} --plan",
+        "replace TIME with that time, such as 03:10, to calculate the data loss up to that minute",
+        "pvefleet guest.failover {subject} --died TIME --plan",
         condition="If you know when the node was powered off",
     ),
 )

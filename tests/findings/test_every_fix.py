@@ -207,3 +207,18 @@ def _placeholders(call: ast.Call, kind: Kind) -> set[str]:
         return placeholders_of(kind) - {"subject"}
     texts = (str(node.value) for node in ast.walk(custom_fix) if isinstance(node, ast.Constant))
     return set(PLACEHOLDER.findall(" ".join(texts))) - {"subject"}
+
+
+def test_every_option_that_introduces_a_command_or_is_given_as_an_example_is_in_the_command() -> None:
+    """A separate manual step, or the clause before an "or", describes an alternative to the command."""
+    missing = []
+    for kind in CATALOGUE:
+        advised: list[str] = []
+        for step in kind.fix:
+            advised += re.findall(r"(?:as in|such as|for example:?) (--[a-z-]+)", step.text)
+            if step.command:
+                advised += re.findall(r"(?<!without )--[a-z-]+", step.text.rpartition(", or ")[2])
+                missing += [(kind.code, option) for option in advised if option not in step.command.split()]
+                advised = []
+
+    assert missing == []

@@ -29,8 +29,8 @@ _NO_SINGLE_NODE = re.compile(r"\b[Oo]n (?:any node|each node|that node|the targe
 _COMMAND_SEPARATORS = frozenset({";", "&&"})
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
 _CAPITALS = re.compile(r"(?<![/\w])(?<!pkill -)(?!UPID:[^:]+:[0-9A-F]{8}:)[A-Z]{2,}\b")
-_ALLOWED_PLACEHOLDERS = frozenset({"IP", "MAIL"})
-"""The values that only the operator knows: the IP address of a future host, and the operator's email address."""
+_ALLOWED_PLACEHOLDERS = frozenset({"IP", "MAIL", "TIME"})
+"""The values that only the operator knows: the IP address of a future host, an email address, a power-off time."""
 _TASK = re.compile(rf"\b(?:{'|'.join(ns.collections)})\.[a-z][a-z-]*")
 _FILES = frozenset({"hosts.toml", "replication.cfg"})
 

@@ -50,7 +50,7 @@ from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World
 
 WORKSTATION = "office"
-_OPERATOR_VALUES = {"IP": "192.0.2.100", "MAIL": "ops@example.com"}
+_OPERATOR_VALUES = {"IP": "192.0.2.100", "MAIL": "ops@example.com", "TIME": "03:10"}
 """What the operator types for the placeholders that only the operator can fill in."""
 _COMMON_OPTIONS = ("json", "html", "wide", "output", "record", "anonymize", "replay", "offline", "watch")
 _CHANGE_OPTIONS = ("plan", "yes", "confirm", "accept", "apply")
