@@ -6,8 +6,9 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.agent.report import AgentReport, AgentState, AlertTestReport, AlertTestState
+from pvefleet.core.advice import run_next
 from pvefleet.core.errors import ExitCode
-from pvefleet.views.console import print_labeled
+from pvefleet.views.console import print_labeled, print_next_steps
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _STYLE = {AgentState.WOULD: "hint", AgentState.REFUSED: "warn", AgentState.FAILED: "bad"}
@@ -27,7 +28,7 @@ def print_agent(report: AgentReport, console: Console) -> None:
         label = _LABELS.get(row.state, row.state.value)
         print_labeled(f"  {row.node:<{width}}  {label:<7}  ", _STYLE.get(row.state, "good"), Text(row.note), console)
     if report.next_command:
-        console.print(Text.assemble(("next: ", "hint"), report.next_command), soft_wrap=True)
+        print_next_steps(run_next(report.next_command), console)
 
 
 def print_alert_test(report: AlertTestReport, console: Console) -> None:

@@ -20,6 +20,7 @@ from invoke.parser.context import ParserContext
 from pvefleet.app.scope import CLUSTER_VARIABLE
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.views.output import PARENT_CLUSTER_VARIABLE
 
 _STANDARD_ERROR = 2
 _START = "import sys; del sys.argv[0]; from pvefleet.__main__ import main; main()"
@@ -98,6 +99,7 @@ class ChildCommands:
     def _variables(self, fleet: Fleet) -> dict[str, str]:
         """Return the environment variables that make a child use the same hosts.toml and cluster."""
         variables = {**fleet.environment.variables, CLUSTER_VARIABLE: fleet.cluster}
+        variables[PARENT_CLUSTER_VARIABLE] = fleet.cluster
         if not self.on_node and fleet.inventory is not None:
             path = (str(Path(__file__).parents[2]), variables.get("PYTHONPATH", ""))
             variables["PYTHONPATH"] = os.pathsep.join(filter(None, path))

@@ -9,12 +9,13 @@ from rich.console import Console
 from rich.padding import Padding
 from rich.text import Text
 
+from pvefleet.core.advice import run_next
 from pvefleet.core.formatting import count, duration
 from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.plain_text import spans, strip_markup, table_cells
 from pvefleet.runbooks.report import LintReport, RehearsalReport, RunbookListReport, RunbookReport
-from pvefleet.views.console import print_command, print_labeled, print_message, table
+from pvefleet.views.console import print_labeled, print_message, print_next_steps, table
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.run import FAILED, phase_label
@@ -166,7 +167,7 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
     if report.refusal:
         print_labeled("refused: ", "bad", Text(report.refusal), console)
     elif report.next_command:
-        print_command(report.next_command, console, lead="next: ")
+        print_next_steps(run_next(report.next_command), console)
 
 
 def print_lint(report: LintReport, console: Console) -> None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.core.advice import run_next
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.status.clusters_report import ClusterRow, ClustersReport
+from pvefleet.views.console import print_next_steps
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _HEALTH = {ExitCode.OK: ("OK", "good"), ExitCode.WARNING: ("WARNING", "warn"), ExitCode.CRITICAL: ("CRITICAL", "bad")}
@@ -32,7 +34,8 @@ def print_clusters(report: ClustersReport, console: Console) -> None:
     if report.exit_code:
         worst = next(cluster for cluster in report.clusters if cluster.exit_code is report.exit_code)
         command = f"{PROGRAM} -H @{worst.name} cluster.status"
-        console.print(Text.assemble(("\nnext: ", "hint"), command), soft_wrap=True)
+        console.print()
+        print_next_steps(run_next(command), console)
 
 
 def _row(cluster: ClusterRow) -> list[Cell]:

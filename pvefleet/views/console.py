@@ -14,6 +14,7 @@ from rich.text import Text
 from rich.theme import Theme
 
 from pvefleet.core.advice import Fix, Hint, fix_parts, fix_text, hint_steps, hint_text
+from pvefleet.views.output import PARENT_CLUSTER
 from pvefleet.views.untrusted_text import sanitized
 from pvefleet.views.wrapping import wrap_prose
 
@@ -160,6 +161,11 @@ def print_advice(lead: str, hint: Hint, console: Console, *, style: str = "hint"
         print_steps(lead, steps, console, style=style, own_line=own_line)
     else:
         print_message(lead, style, Text(hint_text(steps)), console)
+
+
+def print_next_steps(steps: Fix, console: Console) -> None:
+    """Print the ``next:`` line, if there are *steps*. Within a runbook, which prints its own, they are a hint."""
+    print_steps("next: " if PARENT_CLUSTER.get() is None else "hint: ", steps, console)
 
 
 def print_message(lead: str, style: str, text: Text, console: Console) -> None:

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from pvefleet.cluster.report import ClusterReport, QdeviceRow, QuorumRow
 from pvefleet.core.formatting import count
-from pvefleet.views.console import print_steps
+from pvefleet.views.console import print_next_steps
 from pvefleet.views.findings import print_findings
 from pvefleet.views.headline import Headline, Health, shortened_text
 
@@ -27,7 +27,7 @@ def print_headline(head: Headline, console: Console) -> None:
 
 def print_next(head: Headline, console: Console) -> None:
     """Print the next action without truncating it, so that it can be pasted."""
-    print_steps("next: ", head.next, console)
+    print_next_steps(head.next, console)
 
 
 def quorum_lines(quorum: QuorumRow) -> list[Line]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import StrEnum
@@ -33,3 +33,19 @@ def plan_format(output: Output) -> Iterator[None]:
         yield
     finally:
         PLAN_OUTPUT.reset(token)
+
+
+PARENT_CLUSTER_VARIABLE = "PVEFLEET_PARENT_CLUSTER"
+"""Set for a command that a runbook starts, to the runbook's cluster. The runbook then prints the ``next:`` line."""
+PARENT_CLUSTER: ContextVar[str | None] = ContextVar("parent_cluster", default=None)
+"""The value of that variable; None if the operator has started the command."""
+
+
+@contextmanager
+def inherited_output(variables: Mapping[str, str]) -> Iterator[None]:
+    """Print as a step of a runbook, if the environment *variables* say that a runbook has started the task."""
+    token = PARENT_CLUSTER.set(variables.get(PARENT_CLUSTER_VARIABLE))
+    try:
+        yield
+    finally:
+        PARENT_CLUSTER.reset(token)

@@ -28,9 +28,16 @@ from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import count, duration, in_parentheses, listed, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.findings.catalogue import kind_by_code, requires_subject_to_accept
-from pvefleet.views.console import print_advice, print_command, print_labeled, print_steps, shows_all_columns
+from pvefleet.views.console import (
+    print_advice,
+    print_command,
+    print_labeled,
+    print_next_steps,
+    shows_all_columns,
+)
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
+from pvefleet.views.run_advice import is_resumed_by_runbook, print_run_advice
 
 _PHASES = {
     "waiting": ("not started", "unseen"),
@@ -101,8 +108,7 @@ def print_plan(report: PlanReport, console: Console) -> None:
     if report.confirmation and report.steps and not report.refusals and report.next_command:
         # Without a next command the prompt follows, and shows the text itself.
         print_command(report.confirmation, console, lead="confirmation text: ")
-    if advice := report.advice or run_next(report.next_command):
-        print_advice("next: ", advice, console)
+    print_next_steps(report.advice or run_next(report.next_command), console)
 
 
 def _print_planned_steps(report: PlanReport, console: Console) -> None:
@@ -305,7 +311,8 @@ def print_run(report: RunReport, console: Console) -> None:
     label, style = _PARTLY_UNDONE if report.not_undone else (report.state.words, _style(report.state))
     print_labeled(f"{label}: ", style, _summary_with_cluster(report), console)
     took = "" if report.seconds is None else f", duration {duration(report.seconds)}"
-    console.print(Text.assemble(("run ", "title"), f"{report.id}  {report.procedure}{took}"))
+    if not is_resumed_by_runbook(report):
+        console.print(Text.assemble(("run ", "title"), f"{report.id}  {report.procedure}{took}"))
     in_full = isinstance(report, ShownRun)
     if in_full:
         console.print(Text.assemble(("started by ", "title"), f"{report.owner} at {report.started}"))
@@ -326,23 +333,7 @@ def print_run(report: RunReport, console: Console) -> None:
             print_labeled(f"{word}: ", style, Text(f"{step.title or step.id}: {step.why}"), console)
     for line in report.left:
         print_labeled("not reverted yet: ", "bad", Text(line), console)
-    _print_advice(report, console)
-    is_reverted = report.state is RunState.UNDONE and not (report.not_undone or report.notes)
-    complete = report.state is RunState.DONE or is_reverted
-    if complete and not (report.next or report.left):
-        console.print(Text("Nothing is left to do.", "good"))
-
-
-def _print_advice(report: RunReport, console: Console) -> None:
-    """Print the advice. The next command is the last line, below the sentence that introduces it."""
-    introductions = [step for step in report.advice if step.command and step.command == report.next_command]
-    for step in report.advice:
-        if step not in introductions:
-            print_advice("- ", step, console)
-    for step in introductions:
-        if step.sentence and (step.condition or step.task != "run.resume"):
-            print_advice("- ", step.sentence, console)
-    print_steps("next: ", run_next(report.next_command), console)
+    print_run_advice(report, console)
 
 
 def _print_step_counts(steps: Sequence[RunStep], console: Console) -> None:
@@ -403,7 +394,7 @@ def print_runs(report: RunListReport, console: Console) -> None:
     for line in report.asides:
         print_advice("note: ", line, console, style="warn")
     open_run = next((row.id for row in report.runs if row.state not in CLOSED), "")
-    print_steps("next: ", run_next(open_run and f"{PROGRAM} run.show {open_run}"), console)
+    print_next_steps(run_next(open_run and f"{PROGRAM} run.show {open_run}"), console)
 
 
 def print_note(report: RunNoteReport, console: Console) -> None:
@@ -413,7 +404,7 @@ def print_note(report: RunNoteReport, console: Console) -> None:
     print_labeled("", "", Text(f"{lead}{report.what} ({nodes})"), console)
     if report.missed:
         console.print(Text(f"unreachable: {', '.join(report.missed)}", "warn"))
-    print_steps("next: ", report.advice, console)
+    print_next_steps(report.advice, console)
 
 
 def _style(state: RunState) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +17,7 @@ from tests.gates.capture import RUN, Scenario
 from tests.gates.scenarios import INCOMPLETE_SCENARIOS, SCENARIOS
 from tests.support.failed_runs import with_failing_commands
 from tests.support.in_memory.stage import Stage
+from tests.support.report_output import present
 from tests.support.sweep_sampling import sample_kill_points
 
 pytestmark = [pytest.mark.sweep, pytest.mark.timeout(900)]
@@ -72,4 +74,7 @@ def test_a_run_reaches_its_goal_after_any_step_has_failed(tmp_path: Path, name: 
         failed = runs.start(plan, context(stage, scenario, "first"), RUN)
 
         assert failed.state is not RunState.DONE, f"the failure of {acted[index]} was not noticed"
+        present(failed, out=(out := io.StringIO()))
+        lines = out.getvalue().splitlines()
+        assert [line for line in lines if line.startswith("next: ")] == [lines[-1]]
         assert follow_advice(stage, scenario, failed) == [], acted[index]

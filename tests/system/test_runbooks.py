@@ -89,6 +89,7 @@ def test_lost_node_runbook_continues_without_a_terminal_through_its_next_command
         commands.append(command)
         result = operator.fab(*shlex.split(command)[1:], seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(tmp_path))
         assert result.exit == 20, result.err
+        assert (result.err + result.out).count("\nnext: ") == 1
         command = result.out.splitlines()[-1].removeprefix("next: ")
 
     assert "--confirm 'pve03, accept data loss'" in commands[-1]

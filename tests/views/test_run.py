@@ -26,6 +26,7 @@ from pvefleet.cluster.runs.report import (
 from pvefleet.core.advice import pvefleet_step, remark, suggest
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.views.console import console
+from pvefleet.views.output import PARENT_CLUSTER_VARIABLE, inherited_output
 from pvefleet.views.progress import Bar
 from pvefleet.views.run import print_plan, print_run, print_runs
 from tests.support.report_output import present
@@ -330,3 +331,26 @@ def test_run_list_shows_the_whole_id_and_change_at_80_columns(left: int) -> None
 
     assert {row.id, *summary.split()} <= set(out.getvalue().split())
     assert ("TO REVERT" in out.getvalue()) is bool(left)
+
+
+def failed_step_of_a_runbook(cluster: str, command: str) -> list[str]:
+    advice = (pvefleet_step("unlock VM 1", "fab guest.unlock 1"), FAILED_RUN.advice[0], suggest(command))
+    with inherited_output({PARENT_CLUSTER_VARIABLE: cluster}):
+        return shown(replace(FAILED_RUN, advice=advice, next_command=command, notes=())).splitlines()
+
+
+def test_failed_step_of_a_runbook_shows_its_repair_and_leaves_the_resume_to_the_runbook() -> None:
+    assert failed_step_of_a_runbook("lab", "fab run.resume r --yes") == [
+        "failed midway: take snapshots (lab)",
+        "failed: VM 1: it is locked",
+        "not reverted yet: disarm HA",
+        "- unlock VM 1: fab guest.unlock 1",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("cluster", "command"),
+    [("dr", "fab run.resume r"), ("lab", "fab run.clean --run r"), ("lab", "fab run.resume r --accept X=why")],
+)
+def test_failed_step_keeps_a_command_that_its_runbook_would_not_run_as_a_hint(cluster: str, command: str) -> None:
+    assert failed_step_of_a_runbook(cluster, command)[-1] == f"hint: {command}"
