@@ -116,9 +116,9 @@ def print_labeled(lead: str, style: str, text: Text, console: Console) -> None:
         console.print(Text.assemble((lead, style), text), no_wrap=True)
         return
     for number, line in enumerate(wrap_prose(text, width)):
-        # A long word or command gets less indentation if it then fits.
+        # A single long word gets less indentation if it then fits.
         spare = console.width - line.cell_len
-        indent = spare if 0 <= spare < len(lead) else len(lead)
+        indent = spare if 0 <= spare < len(lead) and " " not in line.plain else len(lead)
         console.print(Text.assemble((" " * indent if number else lead, style), line), soft_wrap=True)
 
 

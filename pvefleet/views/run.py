@@ -38,6 +38,7 @@ from pvefleet.views.console import (
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.run_advice import is_resumed_by_runbook, print_run_advice
+from pvefleet.views.wrapping import contains_command_line
 
 _PHASES = {
     "waiting": ("not started", "unseen"),
@@ -123,7 +124,11 @@ def _print_planned_steps(report: PlanReport, console: Console) -> None:
         timeout = f"  (timeout {duration(step.within)}{condition})" if wide else ""
         print_labeled(f"{number:>4}. ", "title", Text.assemble(step.title, (timeout, "unseen")), console)
         for nodes, command in _merged_commands(step.commands) if number <= examples else ():
-            print_labeled("      ", "", Text(f"{', '.join(nodes)}: {command}", "unseen"), console)
+            action = Text(f"{', '.join(nodes)}: {command}", "unseen")
+            if contains_command_line(command):
+                console.print(Text.assemble("      ", action), soft_wrap=True)
+            else:
+                print_labeled("      ", "", action, console)
     if any(step.commands for step in report.steps[examples:]):
         console.print(Text("--wide shows the commands of every step", "unseen"))
 

@@ -28,7 +28,13 @@ _COPIED = re.compile(
     """,
     re.VERBOSE,
 )
+_COMMAND_LINE = re.compile(rf"(?:^|; )(?:{_NATIVE_PROGRAMS}|ceph|cp|mv|rm) | --?[a-zA-Z]")
 _WORD = re.compile(r"[^ ]+")
+
+
+def contains_command_line(action: str) -> bool:
+    """Check that a step's *action* has a native program or an option, and is not only a description."""
+    return _COMMAND_LINE.search(action) is not None
 
 
 def wrap_prose(text: Text, width: int) -> list[Text]:

@@ -65,3 +65,13 @@ def test_step_that_records_a_time_does_not_show_the_action_of_the_hold(tmp_path:
     steps = [step for step in plan_of(name, tmp_path).steps if step.id.startswith(("stopped/", "renew/"))]
 
     assert {step.commands[0].partition(": ")[2] for step in steps} == {"write the time to the record of held guests"}
+
+
+@pytest.mark.parametrize("name", ["guest.failover", "node.drain"])
+def test_native_commands_of_a_plan_stay_whole(tmp_path: Path, name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    plan = plan_of(name, tmp_path)
+
+    present(plan, width=40)
+
+    lines = {line.strip() for line in capsys.readouterr().out.splitlines()}
+    assert {command for step in plan.steps for command in step.commands} <= lines
