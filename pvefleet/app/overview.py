@@ -22,7 +22,7 @@ _OPTIONS = (
     ("", "--confirm TEXT", "Give the confirmation text that the plan asks for."),
     ("", "--accept CODE=REASON", "Accept the risk that a finding reports."),
     ("", "--json", "Print JSON instead of tables."),
-    ("", "--wide", "Show all table columns."),
+    ("", "--wide", "Show all table columns and plan details."),
     ("hosts", "-H, --hosts NODES", "Act on these nodes or @groups (comma-separated)."),
     ("identity", "-i, --identity FILE", "Use this SSH private key."),
     ("connect-timeout", "-t, --connect-timeout N", "Wait at most N seconds for an SSH connection."),

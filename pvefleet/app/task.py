@@ -22,7 +22,7 @@ from pvefleet.core.errors import ExitCode, PvefleetError, Undelivered, UsageErro
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_traits import DECLARED
 from pvefleet.views.ending import restore_sigint_handler
-from pvefleet.views.output import Output
+from pvefleet.views.output import Output, inherited_output, plan_format
 
 if TYPE_CHECKING:
     from pvefleet.app.change import ChangeOptions
@@ -95,7 +95,8 @@ class FleetTask(TaskDefinition):
 
             recording = AnonymizedRecording(self, context, kwargs, notes)
             with_progress, seconds = partial(recording.run, with_progress, source_options), None
-        with hangup_as_interrupt(), _notes_afterwards(notes):
+        variables = context.fleet.environment.variables
+        with hangup_as_interrupt(), plan_format(output), inherited_output(variables), _notes_afterwards(notes):
             code = run_and_print(
                 with_progress, context, seconds, output=output, json_lines=self.follows and not plan_only, quiet=quiet
             )

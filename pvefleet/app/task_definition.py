@@ -183,7 +183,7 @@ class TaskDefinition(Task[Any]):
             arguments.append(_flag("html", "Print a self-contained HTML page."))
         arguments += [
             _flag("json", "Print JSON: one document, or JSON lines while a change runs."),
-            _flag("wide", "Show all table columns."),
+            _flag("wide", "Show all table columns and plan details."),
             Argument(names=("output", "o"), help=f"Output format: {join_with_or(self.outputs)}."),
         ]
         for argument in arguments:
