@@ -11,7 +11,7 @@ OUTPUT_UNPARSABLE = Kind(
     "A command on the node printed output in a format that pvefleet does not recognize. The output was not used.",
     pvefleet_step(
         "Please report this as a bug, and attach the directory that this command creates",
-        "pvefleet cluster.check --record pvefleet-report",
+        "pvefleet cluster.check --record pvefleet-report --anonymize",
     ),
 )
 

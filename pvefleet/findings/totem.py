@@ -156,7 +156,7 @@ EDIT_CHANGES_UNRELATED_PARTS = Kind(
     remark("This is a bug in pvefleet or an error in corosync.conf"),
     pvefleet_step(
         "Please report it, and attach the directory that this command creates",
-        "pvefleet cluster.corosync --record pvefleet-report",
+        "pvefleet cluster.corosync --record pvefleet-report --anonymize",
     ),
 )
 
