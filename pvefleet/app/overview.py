@@ -13,7 +13,7 @@ from pvefleet.app.guesses.topics import TOPICS
 from pvefleet.app.task_list import tasks_by_group
 from pvefleet.core.errors import EXIT_CODE_MEANINGS, ExitCode
 
-_FIRST_COMMANDS = ("cluster.discover", "status", "emergency", "explain", "demo")
+_FIRST_COMMANDS = ("cluster.discover", "status", "cluster.check", "emergency", "explain", "demo")
 _SUBJECT_ORDER = ("cluster", "node", "guest", "ha", "replication", "snapshot", "runbook", "run", "lab")
 
 _OPTIONS = (

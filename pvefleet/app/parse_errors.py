@@ -65,7 +65,7 @@ def _missing_arguments_error(task: TaskDefinition, arguments: Sequence[Argument]
     names = {str(argument.name).upper(): argument.help for argument in arguments}
     meanings = [remark(f"{name} - {text}") for name, text in names.items() if text]
     usage = pvefleet_step("usage", f"{PROGRAM} {usage_line(task)}")
-    return UsageError(f"{task.path} requires {' and '.join(names)}", hint=(*meanings, usage))
+    return UsageError(f"{task.path} requires {' and '.join(names)}", hint=(usage, *meanings))
 
 
 def unknown_command_error(tokens: Sequence[str], tasks: Collection) -> UsageError:

@@ -92,7 +92,7 @@ def test_help_for_a_misspelled_command_group_suggests_the_closest_group() -> Non
         ("cluster exec pve01 --dry-run -- true", "cluster.exec has no option --dry-run", "{} help cluster.exec"),
         ("status pve01", "unexpected argument 'pve01' for cluster.status", "{} help cluster.status"),
         ("status --replay", "option --replay requires a value", "{} help cluster.status"),
-        ("explain", "explain requires CODE", "usage: {} explain CODE"),
+        ("explain", "explain requires CODE", "usage: {} explain CODE CODE - A finding code, or a prefix of one."),
         ("status -t soon", "an option requires a whole number, not 'soon'", ""),
     ],
 )
