@@ -68,7 +68,9 @@ def common_name(distinguished: str) -> str:
 def print_acme(report: AcmeReport, console: Console) -> None:
     """Print the accounts, the plugins, a line per node, and the findings."""
     lines = [("Account", _account(row)) for row in report.accounts]
-    lines = lines or [("Account", Text(f"none; to register one: {PROGRAM} cluster.acme-register MAIL", "unseen"))]
+    # A configuration that was read has at least the standalone plugin.
+    absent = f"none; to register one: {PROGRAM} cluster.acme-register MAIL" if report.plugins else "?"
+    lines = lines or [("Account", Text(absent, "unseen"))]
     plugins = ", ".join(f"{plugin.name} ({plugin.api or plugin.kind})" for plugin in report.plugins)
     print_heading(report, [*lines, ("Plugins", Text(plugins or "?"))], console)
     if report.nodes:

@@ -96,7 +96,8 @@ def simulate_scenario(
     else:
         findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
     findings += host_tuning_findings(facts, {row.vmid: row.target or "" for row in guests if row.target != row.source})
-    nodes = tuple(_node_outcomes(facts, simulated, guests, lost | drained))
+    # A saved configuration does not show which guests are running on a node.
+    nodes = () if facts.is_config_only else tuple(_node_outcomes(facts, simulated, guests, lost | drained))
     findings += _findings(facts, guests, nodes, sorted(lost), quorate=quorate)
     blocked = [guest for guest in left if (move := moves.get(guest.vmid)) and move.obstacles and not move.doubts]
     findings += blocked_move_findings(blocked, lost)

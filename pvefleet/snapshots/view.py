@@ -116,7 +116,8 @@ def print_orphans(report: OrphansReport, console: Console) -> None:
         ]
         print_rows(_ORPHAN_COLUMNS, rows, console)
         console.print()
-    number = count(len(report.orphans), "orphaned snapshot") if report.orphans else "No orphaned snapshots"
+    absent = "No orphaned snapshots" if report.nodes_read else "Orphaned snapshots are unknown"
+    number = count(len(report.orphans), "orphaned snapshot") if report.orphans else absent
     console.print(Text(f"{number}; disks of {read_text(report)}", "title"))
     console.print()
     print_findings(report.findings, console, if_none="No other problems were found.")

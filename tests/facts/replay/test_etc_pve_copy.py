@@ -105,6 +105,18 @@ def test_no_report_warns_about_a_healthy_copy_or_prints_a_secret(pve: Path, tmp_
     assert SECRET not in result.out + result.err
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "claim"),
+    [("cluster.acme-status", "none"), ("snapshot.orphans", "No orphaned"), ("ha.what-if --lost pve02", "GUESTS NOW")],
+)
+def test_report_does_not_show_unread_state_as_none(pve: Path, command: str, claim: str) -> None:
+    output = pvefleet(*command.split(), "--offline", str(pve), HOME=str(pve.parent)).out
+
+    assert NOT_CHECKED in output
+    assert claim not in output
+
+
 def add_quorum_option(pve: Path, option: str) -> None:
     conf = pve / "corosync.conf"
     conf.write_text(conf.read_text().replace("quorum {", f"quorum {{\n{option}"))
