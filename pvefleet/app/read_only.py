@@ -24,7 +24,7 @@ _OFF = ("", "0", "false", "no", "off")
 
 def require_allowed(task: TaskDefinition, fleet: Fleet, arguments: Mapping[str, Any], *, plan: bool) -> None:
     """Raise Refused if the cluster is read-only and the call is neither a report nor a plan."""
-    if plan or task.read_only or task.targets is Targets.NONE or task.traits.is_harmless(arguments):
+    if plan or task.read_only or task.targets is Targets.NONE or task.is_harmless(arguments):
         return
     inventory, clusters = (fleet.inventory, [fleet.cluster]) if fleet.inventory else _listed_clusters(fleet)
     if remedy := how_to_allow_changes(fleet.environment, inventory, *clusters):

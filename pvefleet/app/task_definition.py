@@ -42,6 +42,8 @@ class TaskDefinition(Task[Any]):
             every node; *reads* and *changes* imply it.
         reads: the report is built from facts alone, so it can be recorded and replayed.
         read_only: the task changes nothing, so the Python API offers its report. *reads* implies it.
+        is_harmless: whether a call with these arguments changes no node or BMC, although the task is not a report.
+            Read-only mode allows such a call.
         records: the task takes ``--record`` and ``--replay``, but not ``--offline`` or ``--watch``. *reads* implies it.
         records_journals: the recording has its own format, with whole journals, so ``--anonymize`` is refused.
         as_login: the task runs a command that the operator typed, as the SSH user in hosts.toml. All other tasks run
@@ -83,6 +85,7 @@ class TaskDefinition(Task[Any]):
         preconnect: bool = False,
         reads: bool = False,
         read_only: bool = False,
+        is_harmless: Callable[[Mapping[str, Any]], bool] = lambda _arguments: False,
         records: bool = False,
         records_journals: bool = False,
         as_login: bool = False,
@@ -134,6 +137,7 @@ class TaskDefinition(Task[Any]):
         self.changes = changes or bool(procedure)
         self.preconnect = preconnect or self.changes or reads
         self.read_only = read_only or reads
+        self.is_harmless = is_harmless
         self.reads = reads
         self.records = records or reads
         self.records_journals = records_journals

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Literal
 
 Prerequisite = Literal["", "lease", "quorum", "named nodes", "all nodes"]
 
@@ -21,8 +21,6 @@ class TaskTraits:
         node_power: how the task takes a node down, for ``node.why``.
         pins_host_keys: a runbook must connect again after the task.
         scheduled: a run of the task does not show that an operator is present, because timers start it too.
-        is_harmless: whether the task changes no node or BMC with these arguments, although it is not a report.
-            Read-only mode allows such a call.
     """
 
     procedures: Mapping[str, str] = field(default_factory=dict)
@@ -31,7 +29,6 @@ class TaskTraits:
     node_power: Literal["", "reboot", "off"] = ""
     pins_host_keys: bool = False
     scheduled: bool = False
-    is_harmless: Callable[[Mapping[str, Any]], bool] = lambda _arguments: False
 
 
 DECLARED: dict[str, TaskTraits] = {}

@@ -122,7 +122,7 @@ def test_python_api_refuses_changes_and_shell_commands(hosts: Path) -> None:
         cluster.apply("guest.stop", guests="100")
     with pytest.raises(Refused, match="read-only mode"):
         cluster.run("true")
-    assert cluster.plan("guest.stop", guests="100").exit_code == 11
+    assert cluster.plan("guest.stop", guests="100").refusals == ("no node returned the guest list",)
 
 
 @pytest.mark.parametrize("cluster", ["", "prod"])
