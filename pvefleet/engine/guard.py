@@ -285,11 +285,10 @@ printf '\\n'
 """Prints the fingerprint of the node's cluster."""
 
 
-def list_runs_script(closed: str = "") -> str:
+def list_runs_script() -> str:
     """Return the script that prints a node's lease, run headers, journals and cluster fingerprint.
 
-    Its arguments are a nonce that frames the output and, optionally, one run id. If *closed* is given, the script first
-    prunes old runs; it is the regular expression for the journal line that closes a run.
+    Its arguments are a nonce that frames the output and, optionally, one run id.
     """
     return f"""\
 set -u
@@ -297,7 +296,6 @@ set -u
 nonce=$1 only=${{2:-*}}
 {_CLUSTER}\
 ! {HAS_LEASE} || {{ printf '@%s lease\\n' "$nonce"; cat {BASE}/lease; }}
-{_prune(closed) if closed else ""}\
 # One process reads all files, and prints the name of each before its content.
 [ ! -d {BASE}/runs ] || (
   cd {BASE}/runs && printf '%s\\0' $only/header $only/journal $only/{FIRED} |

@@ -127,13 +127,7 @@ def read_runs(context: RunContext, run: str = "") -> KnownRuns:
     nonce = context.time.nonce()
 
     def read(node: Node) -> str:
-        result = run_script(
-            node,
-            guard.list_runs_script("" if run else CLOSED_PATTERN),
-            nonce,
-            *filter(None, [run]),
-            timeout=_READ_TIMEOUT,
-        )
+        result = run_script(node, guard.list_runs_script(), nonce, *filter(None, [run]), timeout=_READ_TIMEOUT)
         if f"@{nonce} end" not in result.text:
             raise OutcomeUnknown(node.name, f"{node.name}: the list of runs was truncated")
         return result.text

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine.guard import (
     BASE,
     CLUSTER_LOCK,
@@ -27,6 +28,7 @@ from pvefleet.engine.guard import (
     script_timeout,
     split_step_output,
 )
+from pvefleet.engine.journal import Entry
 from pvefleet.engine.procedure import REFUSED, Command, Queued
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 
@@ -207,7 +209,7 @@ def test_listing_runs_omits_only_the_ca_digest_when_pmxcfs_hangs(tmp_path: Path,
     assert result.stdout == f"@7 cluster\n{fingerprint}\n@7 lease\nrun\t1\tme\n@7 end\n"
 
 
-def list_runs(directory: Path, count: int, *, closed: str = "") -> tuple[str, int]:
+def list_runs(directory: Path, count: int) -> tuple[str, int]:
     """List *count* old runs on a node. Return the output, and the minor page faults of all processes involved."""
     for number in range(count):
         run_directory = directory / "runs" / f"20250101-{number:06d}-0001"
@@ -215,7 +217,7 @@ def list_runs(directory: Path, count: int, *, closed: str = "") -> tuple[str, in
         (run_directory / "header").write_text("{}\n")
         (run_directory / "journal").write_text("\n{}" if number else "\nopen")
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_minflt
-    text = list_runs_script(closed).replace(BASE, str(directory))
+    text = list_runs_script().replace(BASE, str(directory))
     argv = ["/bin/sh", "-s", "--", "7"]
     result = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=60, check=True)
     return result.stdout, resource.getrusage(resource.RUSAGE_CHILDREN).ru_minflt - before
@@ -230,9 +232,11 @@ def test_listing_a_thousand_runs_does_not_start_a_process_for_each_run(tmp_path:
     assert faults_for_many < 5 * faults_for_one
 
 
-def test_listing_runs_on_a_node_prunes_old_closed_runs_and_keeps_open_ones(tmp_path: Path) -> None:
-    output, _ = list_runs(tmp_path, MAX_KEPT_RUNS + 7, closed="[{]}")
+def test_listing_runs_on_a_node_deletes_no_old_run(tmp_path: Path) -> None:
+    list_runs(tmp_path, MAX_KEPT_RUNS + 7)
+    for journal in tmp_path.glob("runs/*/journal"):
+        journal.write_text(f"\n{Entry(1, 1, '', '', RunState.DONE).line}\n")
 
-    remaining = sorted(path.name for path in (tmp_path / "runs").iterdir())
-    assert remaining[:2] == ["20250101-000000-0001", "20250101-000007-0001"]
-    assert output.count("/header\n") == len(remaining) == MAX_KEPT_RUNS + 1
+    output, _ = list_runs(tmp_path, 0)
+
+    assert output.count("/header\n") == len(list((tmp_path / "runs").iterdir())) == MAX_KEPT_RUNS + 7

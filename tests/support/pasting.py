@@ -36,7 +36,6 @@ from pvefleet.core.node import CommandResult
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.links_command import _PROBE as ADDRESS_PROBE
 from pvefleet.engine.guard import SET_ENVIRONMENT, list_runs_script
-from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.qnetd import QnetdFacts, QnetdServer, QnetdSide
@@ -197,7 +196,7 @@ class _Node(NetworkedNode):
             return evaluate_condition(self.world, self.name, argv[2].removeprefix(SET_ENVIRONMENT))
         elif stdin == ADDRESS_PROBE.encode():
             return self._probe_addresses(argv[3:])
-        elif stdin == list_runs_script(CLOSED_PATTERN).encode():
+        elif stdin == list_runs_script().encode():
             return CommandResult(0, f"\n@{argv[3]} end\n".encode(), b"")
         return super().run(argv, timeout=timeout, stdin=stdin)
 
