@@ -11,6 +11,7 @@ from pvefleet.app.change import ChangeOptions, new_run_id, run_context_for
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import require_consent
 from pvefleet.app.next_commands import resumable_without_terminal
+from pvefleet.app.read_only import how_to_allow_changes
 from pvefleet.app.registry import view_of
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.advice import pvefleet_step
@@ -24,6 +25,7 @@ from pvefleet.engine.logbook import Logbook
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.execution import RunbookExecutor
 from pvefleet.runbooks.execution_io_command import ClusterIO, first_unmet_condition
+from pvefleet.runbooks.filled import split_cluster_option
 from pvefleet.runbooks.lint import command_errors
 from pvefleet.runbooks.list_show_print_command import RunbookContext, load_runbook_context
 from pvefleet.runbooks.parameters import require_all_parameters
@@ -59,6 +61,11 @@ def start_run(
         raise UsageError(mistake, hint="no step was run")
     for mistake in command_errors(filled, commands.parse, names):
         raise UsageError(f"{context.runbook.file}: {mistake}", hint="no step was run")
+    selections = {split_cluster_option(command)[0] for step in filled.steps for command in step.pvefleet}
+    others = [selection[1].removeprefix("@") for selection in selections if selection]
+    # Otherwise, the runbook would stop halfway, at its first change to the other cluster.
+    if others and not options.plan and (remedy := how_to_allow_changes(fleet.environment, fleet.inventory, *others)):
+        raise Refused("the runbook uses a read-only cluster; no step was run", hint=f"to allow changes, {remedy}")
     site, first, own = run_context_for(fleet), filled.steps[:1], context.runbook.own
     gate = [condition for step in first if not (step.when or step.follows) for condition in step.before]
     if own:

@@ -29,6 +29,7 @@ from pvefleet.runbooks.list_show_print_command import (
 )
 from pvefleet.runbooks.parameters import require_all_parameters
 from pvefleet.runbooks.rehearse_command import rehearse_runbook
+from pvefleet.runbooks.run_command import run_runbook
 from tests.support.drain_stage import make_empty_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.state.backups import vm_config
@@ -321,3 +322,13 @@ def test_site_lost_takes_zsync_jobs_from_the_cron_file_because_the_listing_short
 
     assert "/etc/cron.d/pve-zsync" in text
     assert "pve-zsync list" not in text
+
+
+@pytest.mark.slow
+def test_site_return_is_refused_before_its_first_step_if_the_old_site_is_read_only() -> None:
+    fleet = Sites().take_over().fleet()
+    prod, standby = fleet.inventory.clusters
+    fleet = replace(fleet, inventory=replace(fleet.inventory, clusters=(replace(prod, read_only=True), standby)))
+
+    with pytest.raises(Refused, match="read-only cluster"):
+        run_runbook(fleet, ChildCommands(ns), "site-return", settings=RETURN, language="en", options=ChangeOptions())
