@@ -251,11 +251,11 @@ def unlock(c, guest):
     positional=("guest", "name"),
     help={
         "guest": "The guest's VMID or name.",
-        "name": "The snapshot name; default: current, the guest's present configuration.",
+        "name": "The snapshot name, or current for the guest's present configuration.",
         "diff": "Show what a rollback to the snapshot would change.",
     },
 )
-def config(c, guest, name="current", diff=False):
+def config(c, guest, name, diff=False):
     """Show a guest's or a snapshot's configuration.
 
     Reads the guest's configuration file, so it needs neither the API, quorum nor

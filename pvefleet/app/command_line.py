@@ -55,7 +55,7 @@ class TaskTokens:
         self.positional_arguments = [argument for argument in task_arguments if argument.positional]
         self.options = {to_flag(name): argument for argument in (*core, *task_arguments) for name in argument.names}
         self.accepts_value = False
-        self._follows_switch = False
+        self._previous = ""
         self._rest: list[str] = []
         self._needs_placeholders = False
         self.has_unknown_option = False
@@ -63,7 +63,7 @@ class TaskTokens:
     def consume(self, token: str) -> None:
         """Consume the next token."""
         accepts_value, self.accepts_value = self.accepts_value, False
-        follows_switch, self._follows_switch = self._follows_switch, False
+        previous, self._previous = self._previous, token
         if accepts_value and (token == "-" or not token.startswith("-")):
             self._rest[-1] = token
             return
@@ -72,8 +72,8 @@ class TaskTokens:
             self.pending_option = None
         elif token.startswith("-"):
             self._consume_option(token)
-        elif follows_switch and token in ("0", "1") and self.next_argument is None:
-            # Proxmox's commands write a switch as `--vmstate 1`.
+        elif previous == "--vmstate" and previous in self.options and token in ("0", "1"):
+            # qm gives this switch a value. Neither digit is a valid VMID or snapshot name.
             if token == "0":
                 self._rest.pop()
             return
@@ -94,7 +94,7 @@ class TaskTokens:
         if option is None or option.name == "help":
             self._needs_placeholders = True
         elif not option.takes_value:
-            self._follows_switch = self.task is not None and option.name != "plan"
+            return
         elif equals:
             self.option_values[str(option.name)] = value
         elif not option.optional:

@@ -39,7 +39,7 @@ def hint(typed: str) -> str:
         ("get nodes", "cluster.nodes"),
         ("guest show 100", "guest.list 100"),
         ("guest status 100", "guest.list 100"),
-        ("guest config 100", "snapshot.config 100"),
+        ("guest config 100", "snapshot.config --name=current 100"),
         ("vm list", "guest.list"),
         ("vms", "guest.list"),
         ("snapshots 100", "snapshot.list 100"),
@@ -59,9 +59,10 @@ def test_no_alias_runs_a_change() -> None:
 
 
 def test_alias_does_not_hide_a_task_of_the_operator() -> None:
-    tasks = Collection(*ns.collections.values(), check=Task(lambda _context: None))
+    backups = Collection("backups", make=Task(lambda _context: None, default=True))
+    tasks = Collection(*ns.collections.values(), backups, check=Task(lambda _context: None, aliases=["health"]))
 
-    assert resolved("check", tasks) == "check"
+    assert [resolved(word, tasks) for word in ("check", "health", "backups")] == ["check", "health", "backups"]
 
 
 @pytest.mark.parametrize(

@@ -71,11 +71,14 @@ def report_for(noun: str, verb: str, tasks: Collection) -> str:
 
 def resolve_alias(tokens: Sequence[str], tasks: Collection) -> tuple[str, Sequence[str]] | None:
     """Return the report whose alias *tokens* start with and the remaining tokens, or None."""
+    if any(tokens[0] in other_names for other_names in tasks.task_names.values()):
+        return None  # The operator's fabfile uses the word as an alias, or for the default task of a collection.
     first, dot, second = tokens[0].partition(".")
     if not dot:
         second = "".join(tokens[1:2])
     if name := report_for(first, second, tasks) or report_for(second, first, tasks):
-        return name, tokens[1 if dot else 2 :]
+        is_guest_config = name == "snapshot.config" and "guest" in map(NOUNS.get, (first, second))
+        return name, [*(["--name=current"] if is_guest_config else []), *tokens[1 if dot else 2 :]]
     # A plural lists its items, unless a verb follows: `snapshots delete` is not a report.
     is_listing = first.endswith("s") and not second[:1].isalpha()
     name = _ALIASES.get(tokens[0]) or (report_for(tokens[0], "list", tasks) if is_listing else "")
