@@ -13,7 +13,7 @@ from pvefleet.facts.sources import Answers, Source
 _NAME = "guest-instances"
 # A container has no PID file. The inode of the socket on which its monitor process listens serves the same purpose.
 _READ = r"""
-grep -Hs . /run/qemu-server/*.pid
+grep -Hs . /run/qemu-server/[1-9]*.pid
 sed -n 's|^[^ ]* [^ ]* [^ ]* 00010000 [^ ]* [^ ]*  *\([0-9]*\) @\(/var/lib/lxc/[0-9]*/command\)$|\2:\1|p' \
   /proc/net/unix
 """

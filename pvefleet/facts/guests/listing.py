@@ -20,9 +20,10 @@ from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import CAN_LIST, Answers, Source
 
 # A PID file can outlive its process and the PID can be reused, so the `-id` argument of the process decides.
+# After a boot or a QEMU upgrade, pvestatd briefly runs a VM with the ID -1 to query the CPU flags.
 _PROCESSES = r"""
 set --
-for file in /run/qemu-server/*.pid; do
+for file in /run/qemu-server/[1-9]*.pid; do
   pid=
   { read -r pid <"$file"; } 2>/dev/null
   [ -n "$pid" ] || continue

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts.guests import listing as guests
+from pvefleet.facts.guests.instances import GUEST_INSTANCES, parse_guest_instances
 from pvefleet.facts.guests.listing import GuestProcesses, LocalGuest, LocalGuests
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answer, Answers
@@ -36,7 +37,7 @@ class Node:
 
     def answers(self) -> Answers:
         answers = {}
-        for source in guests.SOURCES:
+        for source in (*guests.SOURCES, *GUEST_INSTANCES.sources):
             shell = source.shell.replace("/run/qemu-server", str(self.pids)).replace(
                 "/proc/net/unix", str(self.sockets)
             )
@@ -78,6 +79,16 @@ def process() -> Iterator[Callable[..., int]]:
     yield start
     for child in started:
         child.communicate(b"\n", timeout=HANG_TIMEOUT_SECONDS)
+
+
+def test_vm_that_pvestatd_starts_to_query_cpu_flags_is_not_a_guest(node: Node, process: Callable[..., int]) -> None:
+    (node.pids / "-1.pid").write_text(f"{process()}\n")
+    (node.pids / "100.pid").write_text(pid := str(process("-id", "100")))
+
+    answers = node.answers()
+
+    assert (guests.processes(answers).problem, parse_guest_instances(answers).value) == (None, {100: pid})
+    assert node.running().vms == {100}
 
 
 def test_vm_counts_as_running_if_the_process_in_its_pid_file_has_its_vmid(
