@@ -180,3 +180,13 @@ def test_snapshot_list_shows_parents_and_ram_state_of_snapshots_made_by_qm_and_p
         100: {"base": (None, False), "pre-upgrade": ("base", True)},
         102: {"before-update": (None, False), "after-update": ("before-update", False)},
     }
+
+
+def test_check_parses_every_source_while_pvestatd_runs_its_temporary_vm(operator: Operator, lab: Lab) -> None:
+    assert lab.exec("pve01", ["sh", "-c", "echo 1 >/run/qemu-server/-1.pid"])[0] == 0
+    try:
+        findings = operator.fab("cluster.check", "--json").document["findings"]
+    finally:
+        lab.exec("pve01", ["rm", "/run/qemu-server/-1.pid"])
+
+    assert [finding for finding in findings if finding["code"] == "OUT-E-0001"] == []
