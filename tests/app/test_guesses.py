@@ -96,12 +96,12 @@ def test_unknown_command_gets_the_intended_command_as_a_suggestion(typed: str, s
 
 
 @pytest.mark.parametrize("typed", ["guest delete 100", "guest create", "guest clone 100"])
-def test_wish_without_a_command_gets_no_similar_change(typed: str) -> None:
+def test_request_without_a_command_gets_no_similar_change(typed: str) -> None:
     assert hint(typed) == "to list the commands: pvefleet help guest"
 
 
 @pytest.mark.parametrize("verb", ["shwo", "stats", "lst", "show-link", "list-group", "link list", "cert show"])
-def test_wish_to_look_is_never_answered_with_a_change(verb: str) -> None:
+def test_request_for_a_report_is_never_answered_with_a_change(verb: str) -> None:
     hints = [unknown_command_error([noun, *verb.split()], ns).hint for noun in (*REPORTS, *NOUNS)]
 
     assert [name for name in re.findall(r"\w+\.[\w-]+", " ".join(hints)) if not ns[name].read_only] == []

@@ -1,4 +1,4 @@
-"""Suggest the command that an unknown command was meant to be. A wish to look is never answered with a change."""
+"""Suggest the command that an unknown command was meant to be. A request for a report never gets a change."""
 
 from __future__ import annotations
 
