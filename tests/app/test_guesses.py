@@ -52,6 +52,7 @@ def test_alias_runs_its_report(typed: str, command: str) -> None:
     assert resolved(typed) == command
 
 
+@pytest.mark.slow
 def test_no_alias_runs_a_change() -> None:
     verbs = {name.partition(".")[2] for name in ns.task_names if "." in name and not ns[name].read_only}
     for noun, verb in product(("vm", "nodes", "snapshots"), verbs):
@@ -100,6 +101,7 @@ def test_request_without_a_command_gets_no_similar_change(typed: str) -> None:
     assert hint(typed) == "to list the commands: pvefleet help guest"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ["shwo", "stats", "lst", "show-link", "list-group", "link list", "cert show"])
 def test_request_for_a_report_is_never_answered_with_a_change(verb: str) -> None:
     hints = [unknown_command_error([noun, *verb.split()], ns).hint for noun in (*REPORTS, *NOUNS)]
