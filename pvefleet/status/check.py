@@ -126,7 +126,7 @@ def check_report(
     found = [finding for finding in found if finding not in explained]
     asked_for = sort_by_severity(_without_duplicates(select_findings(facts, checks, found, only) if only else found))
     if facts.is_config_only:
-        # Every area depends on live state, so --only must not make one look healthy.
+        # Every area depends on live state, so a report with --only must also say that this state is unknown.
         asked_for += (live_state_finding(facts),)
     covers = [(finding, _covering_waivers(finding, valid)) for finding in asked_for]
     open_ = [finding for finding, covering in covers if not covering]
