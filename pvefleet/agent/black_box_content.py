@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
+from pvefleet.cluster.membership import membership
 from pvefleet.core.fingerprint import is_in_another_cluster
 from pvefleet.facts.agent.black_box import BLACK_BOX, LastGuest, LastReplica, LastSeen
 from pvefleet.facts.boot.next_boot import NEXT_BOOT
@@ -45,6 +47,13 @@ def writing_order(nodes: Sequence[str], writer: str) -> dict[str, int]:
     """Return each node's position in the order for writing the next recording. *writer* wrote this one and is last."""
     first = nodes.index(writer) + 1 if writer in nodes else 0
     return {name: (index - first) % len(nodes) for index, name in enumerate(nodes)}
+
+
+def unreached_before(facts: ClusterFacts, name: str) -> list[int]:
+    """Return the IDs below that of *name* whose nodes did not respond. These nodes go first when they return."""
+    responding = {node.name for node in facts.responding_nodes}
+    earlier = takewhile(lambda peer: peer.name != name, membership(facts).peers)
+    return [peer.nodeid for peer in earlier if peer.name not in responding]
 
 
 def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:

@@ -13,31 +13,43 @@
 
 umask 077
 cd "$BLACK_BOX" || exit
+find_due() {
+  # Set the times of the last start, of a later membership change, and of the first turn. $1 is the interval.
+  changed= last=$(stat -c %Y begun 2>/dev/null) || last=0
+  due=$((last + $1))
+  # corosync writes this file with every new membership.
+  for ring in /var/lib/corosync/ringid_*; do
+    [ "$ring" -nt begun ] && changed=$(stat -c %Y "$ring") && [ "$changed" -lt "$due" ] && due=$changed
+  done
+  # After a site-wide boot, the turns of all nodes would be overdue at once.
+  [ "$due" -ge "$started" ] || due=$started
+}
+wait_for_members() {
+  # Add one turn for each of the node IDs in $1 that is a corosync member.
+  for member in $(timeout -k 1 3 corosync-quorumtool -l 2>/dev/null | awk '{ print $1 }'); do
+    case " $1 " in *" $member "*) turn=$((turn + 1)) ;; esac
+  done
+}
 alert_if_due() {
   # These files are in /run, so that alerts do not depend on the disk.
   [ -d "$ALERT_STATE" ] || mkdir -p "$ALERT_STATE"
   cd "$ALERT_STATE" || return
-  delay=$CHECK_INTERVAL turn=0 ahead= changed= last=$(stat -c %Y begun 2>/dev/null) || last=0
+  # Until the first check has made a schedule, use the turn for recordings, but wait at most five minutes.
+  delay=$CHECK_INTERVAL turn=$((turn < 10 ? turn : 10)) ahead=
   [ ! -s schedule ] || read -r delay turn ahead <schedule
-  due=$((last + delay))
-  for ring in /var/lib/corosync/ringid_*; do
-    [ "$ring" -nt begun ] && changed=$(stat -c %Y "$ring") && [ "$changed" -lt "$due" ] && due=$changed
-  done
+  find_due "$delay"
   # After a membership change, do not wait for a node that is dead or on the other side of a partition.
   if [ -n "$changed" ] && [ -n "$ahead" ]; then
     turn=0
-    for member in $(timeout -k 1 3 corosync-quorumtool -l 2>/dev/null | awk '{ print $1 }'); do
-      case " $ahead " in *" $member "*) turn=$((turn + 1)) ;; esac
-    done
+    wait_for_members "$ahead"
   fi
   # A time in the future means that the clock was set back.
   [ "$now" -ge $((due + 30 * turn)) ] || [ "$((now + 2))" -lt "$last" ] || retry_is_due || return 0
   touch begun
   output=$("$PROGRAM" node.record --alerts 2>&1) || echo "$output"
 }
-if [ -s "$SHUTDOWN_MARKER" ] && read -r _ state boot _ <"$SHUTDOWN_MARKER" &&
-  read -r this_boot </proc/sys/kernel/random/boot_id
-then
+read -r this_boot </proc/sys/kernel/random/boot_id
+if [ -n "$this_boot" ] && [ -s "$SHUTDOWN_MARKER" ] && read -r _ state boot _ <"$SHUTDOWN_MARKER"; then
   # The start has its own unit, because it outlasts this service. The unit's name prevents a second process.
   case $state in "$REQUESTED" | "$STARTING")
     [ "$boot" = "$this_boot" ] ||
@@ -45,6 +57,14 @@ then
   esac
 fi
 now=$(date +%s)
+# Keep the time of this script's first run since the boot or the installation. A full disk must not delay alerts.
+if ! { read -r started boot <first-run && [ "$boot" = "$this_boot" ] && [ "$started" -le "$now" ]; } 2>/dev/null; then
+  { echo "$now $this_boot" >first-run && read -r started _ <first-run; } 2>/dev/null || started=0
+fi
+turn=0
+# shellcheck disable=SC2094 # The variable has the name of the file.
+[ ! -s turn ] || read -r turn <turn
+case $turn in '' | *[!0-9]*) turn=0 ;; esac
 if [ -e "$ALERT_SETTINGS" ]; then
   alert_if_due &
   trap wait EXIT
@@ -53,14 +73,9 @@ fi
 if [ /etc/corosync/corosync.conf -nt "$KEYS" ] && test_conf /etc/corosync/corosync.conf >/dev/null 2>&1; then
   only_members <"$KEYS" >"$KEYS.due" && sync "$KEYS.due" && mv "$KEYS.due" "$KEYS"
 fi
-turn=0 last=$(stat -c %Y begun 2>/dev/null) || last=0
-# shellcheck disable=SC2094 # The variable has the name of the file.
-[ ! -s turn ] || read -r turn <turn
-due=$((last + 285))
-# corosync writes this file with every new membership.
-for ring in /var/lib/corosync/ringid_*; do
-  [ "$ring" -nt begun ] && changed=$(stat -c %Y "$ring") && [ "$changed" -lt "$due" ] && due=$changed
-done
+find_due 285
+# Each side of a partition has its own turns. When the sides merge, the lower node IDs go first.
+if [ -n "$changed" ] && [ -s unreached ] && read -r ahead <unreached; then wait_for_members "$ahead"; fi
 [ "$now" -ge $((due + 30 * turn)) ] || [ "$now" -lt "$last" ] || exit 0
 touch begun || exit
 output=$("$PROGRAM" node.record 2>&1) || echo "$output"

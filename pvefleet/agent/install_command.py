@@ -185,7 +185,8 @@ def _install(
         return AgentRow(node.name, AgentState.REFUSED, f"nothing was installed: {failure_reason(staged)}")
     entry = next(entry for entry in fleet.entries if entry.name == node.name)
     failure = _prepare_local_keys(node, keys[node.name], partial(fleet.connect_again, entry))
-    if not failure and (committed := run_script(node, installation.COMMIT, *keys.values(), timeout=_SECONDS)).exit:
+    arguments = (str(fleet.targets.index(entry)), *keys.values())
+    if not failure and (committed := run_script(node, installation.COMMIT, *arguments, timeout=_SECONDS)).exit:
         failure = failure_reason(committed)
     if not failure and (copied := copy_configuration(node, configuration, timeout=_SECONDS)).exit:
         note = f"installed the agent, but cannot write its configuration: {failure_reason(copied)}"

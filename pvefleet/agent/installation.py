@@ -134,19 +134,23 @@ echo "$2"
 COMMIT = f"""\
 set -eu
 umask 077
+turn=$1
+shift
 {ONLY_MEMBERS}\
 # Keep the newest key of each node. An offline node keeps its existing key.
 {{ printf '%s\\n' "$@"; cat {_KEYS}; }} | awk '$NF !~ /^{KEY_COMMENT_PREFIX}/ || !had[$NF]++' | \
 only_members >{_KEYS}.new
 sync {_KEYS}.new
 for file in {_KEYS} {_ALL}; do mv -T "$file.new" "$file"; done
-# node.install makes the first recording and assigns the turns. Until then, all timers would start a recording at once.
+# node.install makes the first recording. Until then, the turn keeps the timers from reading the cluster all at once.
 touch {FOLDER}/begun
+[ -s {FOLDER}/turn ] || echo "$turn" >{FOLDER}/turn
+rm -f {FOLDER}/first-run
 systemctl daemon-reload
 systemctl enable --quiet --now {UNIT}.timer
 systemctl is-active --quiet {UNIT}.timer
 """
-"""Moves the staged files into place. The arguments are the authorized_keys lines of the nodes."""
+"""Moves the staged files into place. The arguments are the node's turn and the authorized_keys lines of all nodes."""
 
 REMOVE = f"""\
 set -eu

@@ -56,7 +56,8 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
     argv = ("python3", "-ISB", "-c", python_program(black_box_on_node.__name__, _CALL), FOLDER)
 
     def hand_over(node: Node) -> AgentRow:
-        files = {**shared_files, "turn": f"{turns[node.name]}\n"}
+        unreached = " ".join(map(str, black_box_content.unreached_before(facts, node.name)))
+        files = {**shared_files, "turn": f"{turns[node.name]}\n", "unreached": f"{unreached}\n" if unreached else ""}
         # Keep the start time that the local timer recorded, so that a later membership change is still recorded.
         files |= {} if node.name == fleet.origin_node else {"begun": ""}
         result = node.run(

@@ -23,6 +23,11 @@ def write_file(file: Path, text: str = "", *, ago: float = 0) -> None:
     os.utime(file, (time.time() - ago,) * 2)
 
 
+def set_first_run(root: Path, *, ago: int, boot_id: str = "") -> None:
+    boot_id = boot_id or Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    write_file(root / "lib/pvefleet/agent/first-run", f"{int(time.time()) - ago} {boot_id}\n")
+
+
 def run_timer_script(root: Path, program: str = "") -> list[str]:
     """Run the script on a node whose corosync members are 2 and 3. Return the arguments of each start of pvefleet."""
     write_file(root / "bin/pvefleet", f'#!/bin/sh\n{program}\necho "$*" >>{root}/calls\n')
@@ -41,6 +46,7 @@ def run_timer_script(root: Path, program: str = "") -> list[str]:
 @pytest.fixture
 def node(tmp_path: Path) -> Path:
     write_file(tmp_path / "lib/pvefleet/alerts/settings.json")
+    set_first_run(tmp_path, ago=3600)
     return tmp_path
 
 
@@ -73,6 +79,43 @@ def test_agent_timer_staggers_alert_checks_by_node_and_does_not_wait_for_a_forme
     assert ("node.record --alerts" in run_timer_script(node)) is is_due
 
 
+@pytest.mark.parametrize(
+    ("turn", "seconds_since_boot", "calls"),
+    [
+        (0, 0, ["node.record", "node.record --alerts"]),
+        (1, 0, []),
+        (1, 35, ["node.record", "node.record --alerts"]),
+        (2, 35, []),
+        (31, 305, ["node.record --alerts"]),
+    ],
+)
+def test_agents_take_turns_after_a_site_wide_boot(node: Path, turn: int, seconds_since_boot: int, calls: list) -> None:
+    write_file(node / "lib/pvefleet/agent/turn", f"{turn}\n")
+    write_file(node / "lib/pvefleet/agent/begun", ago=7200)
+    write_file(node / "lib/corosync/ringid_3", ago=seconds_since_boot)
+    set_first_run(node, ago=seconds_since_boot or 86400, boot_id="" if seconds_since_boot else "earlier")
+
+    assert sorted(run_timer_script(node)) == calls
+
+
+@pytest.mark.parametrize(("unreached", "is_due"), [("", True), ("1\n", True), ("1 2\n", False)])
+def test_recording_after_a_partition_waits_for_the_returned_nodes(node: Path, unreached: str, is_due: bool) -> None:
+    write_file(node / "lib/pvefleet/agent/unreached", unreached)
+    write_file(node / "lib/pvefleet/agent/begun", ago=100)
+    write_file(node / "lib/corosync/ringid_3", ago=1)
+
+    assert ("node.record" in run_timer_script(node)) is is_due
+
+
+@pytest.mark.parametrize("turn", ["2\n", "damaged text\n"])
+def test_alert_check_is_not_postponed_forever_if_the_disk_is_unwritable(node: Path, turn: str) -> None:
+    write_file(node / "lib/pvefleet/agent/turn", turn)
+    (node / "lib/pvefleet/agent/first-run").unlink()
+    (node / "lib/pvefleet/agent/first-run").symlink_to("/nonexistent/first-run")
+
+    assert "node.record --alerts" in run_timer_script(node)
+
+
 def test_agent_timer_retries_a_queued_alert_even_if_no_alert_check_is_due(node: Path) -> None:
     write_file(node / "run/begun")
     write_file(node / "lib/pvefleet/alerts/webhook/000000000001.json")
@@ -88,7 +131,6 @@ def test_agent_timer_runs_the_black_box_recording_and_the_alert_check_concurrent
 
 
 def test_agent_timer_runs_the_alert_check_although_the_black_box_is_unwritable(node: Path) -> None:
-    (node / "lib/pvefleet/agent").mkdir()
     (node / "lib/pvefleet/agent/begun").symlink_to("/nonexistent/begun")
 
     assert "node.record --alerts" in run_timer_script(node)

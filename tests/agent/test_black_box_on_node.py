@@ -120,6 +120,7 @@ def test_agent_timer_runs_node_record_after_five_minutes_or_a_membership_change_
 ) -> None:
     """The times are ages in seconds. In the last case, the clock was set back."""
     (box / "turn").write_text(f"{turn}\n")
+    (box / "first-run").write_text("0 " + Path("/proc/sys/kernel/random/boot_id").read_text())
     for name, ago in (("begun", written), ("ringid_1", formed)):
         if ago is not None:
             (box / name).touch()

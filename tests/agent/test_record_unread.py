@@ -66,3 +66,12 @@ def test_black_box_gets_no_new_summary_of_a_node_whose_replication_state_query_t
         "pve01",
         "pve03",
     ]
+
+
+def test_each_node_lets_only_the_unreached_nodes_with_a_lower_id_go_first() -> None:
+    world = World(5)
+    world.kill("pve02")
+    world.kill("pve04")
+    facts = world.facts()
+
+    assert [black_box_content.unreached_before(facts, f"pve0{number}") for number in (1, 3, 5)] == [[], [2], [2, 4]]
