@@ -1,109 +1,176 @@
-"""Measure how the CPU time of plans and drills grows with the number of guests."""
+"""Measure how the processor time and the memory of every report and plan grow with the number of guests."""
 
 from __future__ import annotations
 
 import gc
-import io
 import time
-from collections.abc import Callable, Mapping
-from dataclasses import replace
+import tracemalloc
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
-from benchmarks import worlds
+from benchmarks.commands import BenchError
+from benchmarks.growth_cluster import (
+    GrowthCluster,
+    fail_over,
+    forget_cached_results,
+    lose_node,
+    pause_guests,
+    unchanged,
+    use_groups,
+)
 from benchmarks.plan import Plan
-from benchmarks.report import Results, Row, Table
+from benchmarks.report import Growth, Results
 from benchmarks.sampling import Sample
-from pvefleet.engine import planning
-from pvefleet.failover.decide import FailoverOptions, decide_failover
-from pvefleet.findings.catalogue import kind_by_code
-from pvefleet.maintenance.drain_node import Drain
-from pvefleet.runbooks import drill
-from pvefleet.views.console import console
-from pvefleet.views.findings import print_findings
-from tests.support.failover_world import failover_facts, make_failover_world
-
-Work = Callable[[], int]
-"""A function that runs a workload once on prepared facts, and returns the number of guests in its result."""
+from pvefleet.app.process import collect_rarely
+from pvefleet.core.errors import ExitCode
+from tests.support.in_memory.world import World
 
 _NODES, _SMALL, _LARGE = 16, 500, 5000
+_MAX_ROUNDS = 3
+COMPLETED = frozenset({ExitCode.OK, ExitCode.REFUSED, ExitCode.WARNING, ExitCode.CRITICAL})
+"""The exit codes of a printed report or plan. The guests with findings block some plans."""
 
-
-def drain_plan(nodes: int, guests: int) -> Work:
-    """Prepare the plan of ``node.drain`` in a cluster where every guest is replicated."""
-    facts = worlds.replicated_guests(nodes, guests).facts(*Drain.reads)
-    # A copy of the facts has no cached results.
-    return lambda: len(planning.plan(Drain("pve02"), replace(facts), ()).report.guests)
-
-
-def ha_drill(nodes: int, guests: int) -> Work:
-    """Prepare ``runbook.drill`` for HA guests on shared storage."""
-    facts = worlds.shared_ha_guests(nodes, guests).facts(*drill.DRILL_SECTIONS)
-    return lambda: len(drill.predict_recovery(replace(facts), "", drill.Objectives(), {}).guests)
-
-
-def replica_drill(nodes: int, guests: int) -> Work:
-    """Prepare ``runbook.drill`` for replicated guests outside HA."""
-    facts = worlds.replicated_guests(nodes, guests).facts(*drill.DRILL_SECTIONS)
-    return lambda: len(drill.predict_recovery(replace(facts), "", drill.Objectives(), {}).guests)
-
-
-def failover_decision(nodes: int, guests: int) -> Work:
-    """Prepare the decision of ``guest.failover`` for a dead node whose guests have two replicas each."""
-    world = make_failover_world(nodes)
-    others = [name for name in world.nodes if name != "pve02"]
-    for number in range(guests):
-        replicas = {others[number % len(others)]: 120, others[(number + 1) % len(others)]: 60}
-        world.guest(100 + number, replicas, "onboot: 1\nmemory: 16\n", disks=2)
-    facts = failover_facts(world)
-
-    def work() -> int:
-        decision = decide_failover(replace(facts), FailoverOptions("pve02"))
-        return len(decision.going) + len(decision.staying)
-
-    return work
-
-
-def printed_findings(_nodes: int, guests: int) -> Work:
-    """Prepare printing one finding for each guest."""
-    findings = [kind_by_code("GST-W-0004").finding(str(vmid), f"VM {vmid} is locked") for vmid in range(guests)]
-
-    def work() -> int:
-        print_findings(findings, console(io.StringIO(), 80), if_none="")
-        return len(findings)
-
-    return work
-
-
-WORKLOADS: Mapping[str, Callable[[int, int], Work]] = {
-    "node.drain plan, replicated guests": drain_plan,
-    "runbook.drill, HA guests": ha_drill,
-    "runbook.drill, replicated guests": replica_drill,
-    "guest.failover decision": failover_decision,
-    "printed findings": printed_findings,
+COMMAND_LINES: Mapping[Callable[[World], None], tuple[str, ...]] = {
+    unchanged: (
+        "cluster.status",
+        "cluster.nodes",
+        "cluster.links",
+        "cluster.check",
+        "cluster.check --json",
+        "cluster.compare",
+        "cluster.corosync",
+        "cluster.qdevice-status",
+        "cluster.certs",
+        "cluster.acme-status",
+        "cluster.shutdown --plan",
+        "cluster.shutdown --emergency --deadline 3600 --plan",
+        "guest.list",
+        "guest.backups",
+        "guest.start @tag-stopped --plan",
+        "guest.shutdown @all,-@tag-faulty --plan",
+        "guest.stop @all --plan",
+        "guest.reboot @running,-@tag-faulty --plan",
+        "guest.migrate @node-pve02,-@tag-faulty --plan",
+        "guest.switchover @node-pve02,-@tag-faulty,-@tag-ha,-@tag-stopped,-@tag-container pve03 --plan",
+        "guest.restore @tag-stopped --plan",
+        "guest.restore @tag-stopped --test --plan",
+        "ha.status",
+        "ha.rules",
+        "ha.what-if --lost pve02",
+        "ha.what-if --drain pve02",
+        "ha.add @tag-replicated --plan",
+        "ha.set @tag-ha --max-restart 3 --plan",
+        "ha.disable @tag-ha --plan",
+        "ha.remove @tag-ha --plan",
+        "ha.add-rule near --guests @tag-ha,-10005 --prefer pve01 --plan",
+        "ha.set-rule first --add-guests @tag-ha --plan",
+        "node.drain pve02 --plan",
+        "node.reboot pve02 --plan",
+        "node.check-boot",
+        "node.check-db",
+        "replication.status",
+        "replication.list",
+        "replication.log",
+        "replication.apply JOBS --plan",
+        "runbook.list",
+        "runbook.drill",
+        "runbook.drill --html",
+        "runbook.print lost-node --set node=pve02",
+        "snapshot.list",
+        "snapshot.orphans",
+        "snapshot.config 10000 daily1",
+        "snapshot.create @all,-@tag-faulty before --plan",
+        "snapshot.delete @all,-@tag-faulty daily1 --plan",
+        "snapshot.prune @all,-@tag-faulty --match daily* --keep-last 1",
+        "snapshot.apply daily --plan",
+    ),
+    lose_node: (
+        "cluster.status",
+        "cluster.check",
+        "runbook.show lost-node --set node=pve02",
+        "guest.failover pve02 --guests @all,-@tag-ha --plan",
+    ),
+    fail_over: (
+        "cluster.status",
+        "guest.salvage pve02 --plan",
+        "guest.failback pve02 --plan",
+    ),
+    pause_guests: (
+        "ha.enable @tag-ha --plan",
+        "cluster.status",
+        "guest.resume @tag-replicated --plan",
+    ),
+    use_groups: (
+        "ha.groups",
+        "ha.add-group db --guests @tag-ha --prefer pve01 --plan",
+        "ha.set-group web --add-guests @tag-ha --plan",
+    ),
+}
+"""The measured command lines, by the situation of the cluster."""
+_SITUATIONS = {
+    unchanged: "normal",
+    lose_node: "pve02 is down",
+    fail_over: "after a failover",
+    pause_guests: "paused guests",
+    use_groups: "Proxmox VE 8",
 }
 
 
 def measure(plan: Plan) -> Results:
-    """Run each workload alternately with 500 and with 5,000 guests."""
-    tables = []
-    for name, prepare in WORKLOADS.items():
-        plan.report(name)
-        small, large = prepare(_NODES, _SMALL), prepare(_NODES, _LARGE)
-        rounds = [(_processor_seconds(small), _processor_seconds(large)) for _ in range(plan.rounds)]
-        few, many = (Sample(values) for values in zip(*rounds, strict=True))
-        command = f"benchmarks.growth.{prepare.__name__}"
-        rows = [Row(f"{_SMALL:,} guests", few, command), Row(f"{_LARGE:,} guests", many, command)]
-        remark = f"Processor time on {_NODES} nodes in memory, after the facts were read."
-        tables.append(Table(f"Growth: {name}", rows, base=rows[0].name, remark=remark))
-    return Results(tables)
+    """Run each command line alternately with 500 and with 5,000 guests."""
+    collect_rarely()
+    rows = []
+    for situation, lines in COMMAND_LINES.items():
+        with TemporaryDirectory() as name:
+            clusters = [GrowthCluster(Path(name, str(size)), _NODES, size, situation) for size in (_SMALL, _LARGE)]
+            for line in lines:
+                plan.report(f"growth: {line}")
+                for cluster in clusters:
+                    _warm_up(cluster, line)
+                rounds = [
+                    [_seconds(cluster, line) for cluster in clusters] for _ in range(min(plan.rounds, _MAX_ROUNDS))
+                ]
+                small, large = (
+                    Sample(values, peak_mib=_peak_mib(cluster, line))
+                    for cluster, values in zip(clusters, zip(*rounds, strict=True), strict=True)
+                )
+                rows.append(Growth(line, _SITUATIONS[situation], small, large))
+    return Results((), growth=rows)
 
 
-def _processor_seconds(work: Work) -> float:
-    """Time one run. The garbage collector is kept away from the generated clusters, which a real run does not have."""
+def _warm_up(cluster: GrowthCluster, line: str) -> None:
+    """Load the modules and generate the nodes' answers."""
+    code, output = cluster.run(line)
+    if code not in COMPLETED:
+        raise BenchError(f"`{line}` exited with {code}: {output[-200:]}")
+
+
+def _seconds(cluster: GrowthCluster, line: str) -> float:
+    with _without_earlier_objects():
+        began = time.process_time()
+        cluster.run(line)
+        return time.process_time() - began
+
+
+def _peak_mib(cluster: GrowthCluster, line: str) -> float:
+    with _without_earlier_objects():
+        tracemalloc.start()
+        try:
+            cluster.run(line)
+            return tracemalloc.get_traced_memory()[1] / 2**20
+        finally:
+            tracemalloc.stop()
+
+
+@contextmanager
+def _without_earlier_objects() -> Iterator[None]:
+    """Empty the caches, and keep the garbage collector away from the generated clusters, as in a new process."""
+    forget_cached_results()
     gc.collect()
     gc.freeze()
     try:
-        began = time.process_time()
-        work()
-        return time.process_time() - began
+        yield
     finally:
         gc.unfreeze()

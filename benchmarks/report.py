@@ -65,6 +65,26 @@ class Table:
 
 
 @dataclass(frozen=True, slots=True)
+class Growth:
+    """The processor seconds and the peak memory of one command line, with 500 and with 5,000 guests."""
+
+    command: str
+    situation: str
+    small: Sample
+    large: Sample
+
+    @property
+    def time_ratio(self) -> float:
+        """The ratio of the fastest runs. Other load on the host can only add time."""
+        return self.large.low / self.small.low
+
+    @property
+    def memory_ratio(self) -> float:
+        """The ratio of the peak memory."""
+        return self.large.peak_mib / self.small.peak_mib
+
+
+@dataclass(frozen=True, slots=True)
 class Results:
     """The results of one benchmark.
 
@@ -72,11 +92,13 @@ class Results:
         tables: the measured cases.
         summary: the rows for the summary at the top of the page.
         resource_use: the figures for the section "Resource use", by label.
+        growth: the rows for the section "Growth".
     """
 
     tables: Sequence[Table]
     summary: Sequence[Comparison] = ()
     resource_use: Mapping[str, str] = field(default_factory=dict)
+    growth: Sequence[Growth] = ()
 
 
 def peak_memory(sample: Sample) -> str:
@@ -84,19 +106,32 @@ def peak_memory(sample: Sample) -> str:
     return f"{sample.peak_mib:.3g} MiB" if sample.values else "not measured"
 
 
-def format_summary(results: Sequence[Results]) -> str:
-    """Return the summary section, or an empty string if no benchmark has a summary row."""
-    rows = [_summary_row(comparison) for result in results for comparison in result.summary]
-    head = ("operation", "baseline", "ratio", "pvefleet, s", "baseline, s")
-    return f"## Summary\n\n{_grid(head, rows)}\n{_SUMMARY}\n\n" if rows else ""
+def format_summary(results: Sequence[Results], problems: Sequence[str] = ()) -> str:
+    """Return the summary: the comparisons, the worst growth, and every failure."""
+    parts = []
+    if rows := [_summary_row(comparison) for result in results for comparison in result.summary]:
+        head = ("operation", "baseline", "ratio", "pvefleet, s", "baseline, s", "runs")
+        parts += [_grid(head, rows), f"{_SUMMARY}\n"]
+    if growth := [row for result in results for row in result.growth]:
+        time, memory = max(growth, key=lambda row: row.time_ratio), max(growth, key=lambda row: row.memory_ratio)
+        parts.append(
+            f"The worst [growth](#growth) of {len(growth)} command lines with ten times the guests:\n\n"
+            f"- Processor time: {time.time_ratio:.1f} times, for `{time.command}`.\n"
+            f"- Memory: {memory.memory_ratio:.1f} times, for `{memory.command}`.\n"
+        )
+    cases = ((table, row) for result in results for table in result.tables for row in table.rows)
+    failed_cases = (f"{table.title}, {row.name}: {row.sample.failure}" for table, row in cases if row.sample.failure)
+    failures = "".join(f"- {failure}\n" for failure in (*problems, *failed_cases))
+    parts.append(f"These benchmarks failed:\n\n{failures}" if failures else "No benchmark failed.\n")
+    return "## Summary\n\n" + "".join(f"{part}\n" for part in parts)
 
 
-def format_details(environment: str, results: Sequence[Results], problems: Sequence[str]) -> str:
-    """Return the sections that follow the method: the environment, the failed benchmarks, and all figures."""
-    parts = [environment]
-    if problems:
-        parts.append("## Not measured\n\n" + "".join(f"- {problem}\n" for problem in problems))
-    parts += [_section(table) for result in results for table in result.tables]
+def format_details(environment: str, results: Sequence[Results]) -> str:
+    """Return the sections that follow the method: the environment and all figures."""
+    parts = [environment, *(_section(table) for result in results for table in result.tables)]
+    if growth := [_growth_row(row) for result in results for row in result.growth]:
+        head = ("command", "cluster", "time ratio", "memory ratio", "5,000 guests, s", "5,000 guests, MiB", "runs")
+        parts.append("## Growth\n\n" + _grid(head, growth))
     if figures := [figure for result in results for figure in result.resource_use.items()]:
         parts.append("## Resource use\n\n" + _grid(("figure", "measured"), figures))
     return "\n".join(parts)
@@ -112,7 +147,13 @@ def _summary_row(comparison: Comparison) -> tuple[str, ...]:
     measured, baseline = comparison.sample, comparison.baseline.sample
     ratio = f"{measured.median / baseline.median:.2f}" if measured.values and baseline.values else "not measured"
     seconds = (f"{sample.median:.3g}" if sample.values else "not run" for sample in (measured, baseline))
-    return (comparison.operation, comparison.baseline.name, ratio, *seconds)
+    runs = min(len(measured.values), len(baseline.values))
+    return (comparison.operation, comparison.baseline.name, ratio, *seconds, "single run" if runs == 1 else str(runs))
+
+
+def _growth_row(row: Growth) -> tuple[str, ...]:
+    figures = (row.time_ratio, row.memory_ratio, row.large.low, row.large.peak_mib)
+    return (_code(row.command), row.situation, *(f"{figure:.1f}" for figure in figures), str(len(row.large.values)))
 
 
 def _section(table: Table) -> str:
@@ -129,7 +170,7 @@ def _ratios(table: Table) -> str:
         if not sample.values or not base_median:
             rows.append((row.name, "not run", sample.failure or "nothing to compare with", "0", _code(row.command)))
             continue
-        spread = f"{sample.low / base_median:.2f} to {sample.high / base_median:.2f}"
+        spread = _spread(sample, f"{sample.low / base_median:.2f} to {sample.high / base_median:.2f}")
         rows.append(
             (row.name, f"{sample.median / base_median:.2f}", spread, str(len(sample.values)), _code(row.command))
         )
@@ -143,9 +184,13 @@ def _figures(table: Table) -> str:
         if not sample.values:
             rows.append((row.name, "not run", sample.failure, "0", _code(row.command)))
             continue
-        spread = f"{sample.low:.3g} to {sample.high:.3g}"
+        spread = _spread(sample, f"{sample.low:.3g} to {sample.high:.3g}")
         rows.append((row.name, f"{sample.median:.3g}", spread, str(len(sample.values)), _code(row.command)))
     return _grid(("case", f"median, {table.unit}", "lowest to highest", "runs", "command"), rows)
+
+
+def _spread(sample: Sample, text: str) -> str:
+    return text if len(sample.values) > 1 else "single run"
 
 
 def _grid(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:

@@ -109,8 +109,8 @@ def main(only: str = "", *, brief: bool = False) -> None:
         run.in_lab(size)
     run.without_shared_lab(WITH_OWN_LABS)
     flags = " ".join([*(["--only", only] if only else []), *(["--quick"] if brief else [])])
-    summary = format_summary(run.results)
-    details = format_details(_environment_section(f"inv bench {flags}".strip()), run.results, run.problems)
+    summary = format_summary(run.results, run.problems)
+    details = format_details(_environment_section(f"inv bench {flags}".strip()), run.results)
     print(summary + details)
     if not flags:
         RESULTS.write_text(updated_page(RESULTS.read_text(encoding="utf-8"), summary, details), encoding="utf-8")

@@ -103,16 +103,6 @@ def shared_ha_guests(nodes: int, guests: int) -> World:
     return world
 
 
-def replicated_guests(nodes: int, guests: int) -> World:
-    """Return a cluster with the given number of small running guests, each with a replica on the next node."""
-    world = with_storages(make_empty_world(nodes))
-    names = list(world.nodes)
-    for number in range(guests):
-        replicas = {names[(number + 1) % nodes]: 60}
-        world.guest(_FIRST_VMID + number, replicas, "memory: 64\nonboot: 1\n", node=names[number % nodes])
-    return world
-
-
 def guests_under_ha(directory: Path, *, nodes: int, guests: int) -> None:
     """Record a cluster with the given number of HA guests, on shared storage."""
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)

@@ -20,7 +20,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.ha.resource_steps import DISABLED, STOPPED
@@ -122,7 +122,7 @@ def _step(id: str, verb: str, guests: Sequence[ClusterGuest], commands: tuple[Co
 
 
 def _has_onboot(facts: ClusterFacts, *, vmids: Sequence[int], onboot: bool) -> Verdict:
-    guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+    guests = guests_by_vmid(facts)
     for vmid in vmids:
         guest = guests.get(vmid)
         if guest is None or guest.conf is None:

@@ -34,7 +34,7 @@ from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.facts.section import Section
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECORDED
 from pvefleet.guests.backup.other_site import site_held_for
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.startup import startup_of
 from pvefleet.guests.steps import gates, guest_marks, guest_state, pending_imports, start_stop
@@ -179,7 +179,7 @@ class StartCluster(Procedure[Premise]):
         return tuple(subject for code, _, subject in keys if code == SITE_NODE_UNREACHABLE.code)
 
     def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
-        places = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+        places = guests_by_vmid(facts)
         managed = self._managed(facts)
         rows = []
         for guest in self._wanted(facts):

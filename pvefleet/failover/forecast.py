@@ -8,7 +8,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import Guest, guests_by_vmid
 from pvefleet.guests.placement.fit import Doubt, Need
 from pvefleet.guests.placement.node_fit import can_start, needs_of
 from pvefleet.guests.placement.target_node import target_node
@@ -18,7 +18,7 @@ from pvefleet.ha.manual_moves import ManualMove
 def forecast_failover(facts: ClusterFacts, node: str, unavailable: frozenset[str]) -> Iterator[ManualMove]:
     """Yield the result of ``guest.failover`` for each guest of *node*, without the *unavailable* nodes as targets."""
     decision = decide_failover(facts, FailoverOptions(node), hypothetical=True, unavailable=unavailable)
-    guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+    guests = guests_by_vmid(facts)
     for moved in decision.going:
         action = f"fail over to {moved.target} with {PROGRAM} guest.failover {node}"
         action += "" if moved.start else ", then start the guest"

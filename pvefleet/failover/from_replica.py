@@ -101,7 +101,7 @@ def plan_replica_recovery(
     if copy is None or copy.problem or copy.synced_at is None:
         cause = copy.problem if copy else "its ZFS pools could not be read"
         return f"the guest's disks are missing on {source}, and {target.name} cannot run it: {cause}"
-    own_jobs = [job for job in view.jobs if job.guest == wanted.vmid]
+    own_jobs = view.jobs_of(wanted.vmid)
     copies = {job.target for job in own_jobs} - {source, target.name}
     for name in sorted(copies | pools.keys() - {source, target.name}):
         pool = pools.get(name)

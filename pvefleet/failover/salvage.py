@@ -6,6 +6,7 @@ snapshot or clone would not be enough, because the received stream replaces the 
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -295,8 +296,11 @@ class Salvage(Procedure[Premise]):
         return Premise(volumes, blocked)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        for vmid in dict.fromkeys(volume.vmid for volume in premise.volumes):
-            yield Lane((self._rename_step(vmid, tuple(volume for volume in premise.volumes if volume.vmid == vmid)),))
+        by_guest = defaultdict(list)
+        for volume in premise.volumes:
+            by_guest[volume.vmid].append(volume)
+        for vmid, volumes in by_guest.items():
+            yield Lane((self._rename_step(vmid, tuple(volumes)),))
         for vmid, reason in premise.blocked:
             step = Step(
                 id=f"skip/{vmid}",

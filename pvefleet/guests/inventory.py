@@ -75,6 +75,12 @@ def guest_inventory(facts: ClusterFacts) -> GuestInventory:
     return with_outside_nodes(cluster, found, strangers, running)
 
 
+@cached_per_facts
+def guests_by_vmid(facts: ClusterFacts) -> Mapping[int, Guest]:
+    """Return the guests of :func:`guest_inventory` by VMID."""
+    return {guest.vmid: guest for guest in guest_inventory(facts).guests}
+
+
 def _standalone_inventory(facts: ClusterFacts, node: NodeFacts, standing: Standing) -> GuestInventory:
     """Return the own guests of a node outside the cluster. Its data about other nodes is outdated and ignored."""
     found = _Resolver(facts, [node], Membership((), ())).inventory()

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.steps.copy_estimate import estimate_copy
 from pvefleet.guests.steps.downtime import LONG_SECONDS, restart_impact
 from pvefleet.ha.forced_stop import shutdown_warning
@@ -24,7 +24,7 @@ def state_change_impact(*, starting: Sequence[str] = (), stopping: Sequence[str]
 
 def move_impact(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple[str, ...]:
     """Return the impact of the moves that follow a change of rules or groups."""
-    guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+    guests = guests_by_vmid(facts)
     moving = [guests[move.guest] for move in moves if move.target and move.starts]
     targets = {move.guest: move.target for move in moves}
     copies = {guest.vmid: estimate_copy(facts, guest, targets[guest.vmid]) for guest in moving if guest.type != "qemu"}

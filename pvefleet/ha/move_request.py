@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.advice import manual_step, pvefleet_step
@@ -31,7 +33,7 @@ from pvefleet.ha import crm_commands
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.report import RuleKind
 from pvefleet.ha.rule_compliance import evaluate_rules
-from pvefleet.ha.rule_conflicts import Constraint, merge_positive_rules
+from pvefleet.ha.rule_conflicts import Constraint, kept_together
 
 MIGRATE, RELOCATE = "migrate", "relocate"
 _GATE_TIMEOUT = 300.0
@@ -85,9 +87,8 @@ class MoveRequest:
 
     def moving_sids(self, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the guest's resource ID, followed by those of the guests that move with it."""
-        view = build_ha_model(facts)
-        sid = _resolve_sid(facts, view, self.guest)
-        return (sid, *_kept_together_with(_active_rules(view), sid))
+        sid = _resolve_sid(facts, self.guest)
+        return (sid, *_kept_together_with(facts, sid))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield findings for guests that move too or block the move, and if HA would drop or revert the move."""
@@ -116,19 +117,16 @@ class MoveRequest:
     def _rule_findings(self, facts: ClusterFacts, planned_moves: Mapping[str, str]) -> Iterator[Finding]:
         view = build_ha_model(facts)
         sid, *along = self.moving_sids(facts)
-        rules = _active_rules(view)
-        for rule in rules:
+        for rule in _rules_of(facts, (sid, *along)):
             if rule.kind is RuleKind.RESOURCE_AFFINITY:
-                for mover, other in _separated_pairs(rules, rule, (sid, *along)):
+                for mover, other in _separated_pairs(facts, rule, (sid, *along)):
                     service = view.services.get(other)
                     is_on_target = service is not None and self.node in (service.node, service.target)
                     if is_on_target or planned_moves.get(other) == self.node:
                         where = f"{'is on' if is_on_target else 'is moving to'} {self.node}"
                         message = f"HA rule {rule.name} keeps {mover} apart from {other}, which {where}"
                         yield AFFINITY_BLOCKS_MIGRATION.finding(other, message)
-            elif {sid, *along}.intersection(rule.resources) and (
-                reason := _why_ha_moves_it_back(view, rule, sid, self.node)
-            ):
+            elif reason := _why_ha_moves_it_back(view, rule, sid, self.node):
                 forbidden = rule.strict and self.node not in rule.target_nodes(view.nodes)
                 fix = _CHOOSE_ALLOWED_NODE if forbidden else ()
                 yield HA_WOULD_MIGRATE_BACK.finding(sid, reason, fix=fix, guest=self.guest)
@@ -136,7 +134,7 @@ class MoveRequest:
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the guest's current node and the node on which the command runs."""
         view = build_ha_model(facts)
-        sid = _resolve_sid(facts, view, self.guest)
+        sid = _resolve_sid(facts, self.guest)
         service, resource = view.services.get(sid), (view.resources or {}).get(sid)
         if service is None or resource is None or view.manager is None:
             raise Refused(
@@ -147,9 +145,10 @@ class MoveRequest:
             raise Refused(f"cannot move {sid} to {self.node}: the node's HA state is {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
         names = {node.name: node.pve_name for node in facts.nodes}
-        stopped = {name for name, other in (view.resources or {}).items() if other.state in ("stopped", "disabled")}
+        along, home = _kept_together_with(facts, sid), names.get(service.node, service.node)
+        movers = filter(None, map((view.resources or {}).get, (sid, *along)))
+        stopped = {mover.sid for mover in movers if mover.state in ("stopped", "disabled")}
         state = "stopped" if sid in stopped else "started"
-        along, home = _kept_together_with(_active_rules(view), sid), names.get(service.node, service.node)
         stopped_along = tuple(other for other in along if other in stopped)
         return Premise(sid, service.node, through, names[self.node], along, state, home, stopped_along)
 
@@ -202,18 +201,12 @@ def _has_moved(facts: ClusterFacts, *, promise: GuestPromise) -> Verdict:
     return replace(verdict, why=guest_state.guests_as_promised(facts, promises=(promise,)).why or verdict.why)
 
 
-def _resolve_sid(facts: ClusterFacts, view: HaModel, guest: str) -> str:
+def _resolve_sid(facts: ClusterFacts, guest: str) -> str:
     """Resolve the operator's name for a guest to its resource ID. Raise UsageError if HA does not manage the guest."""
+    view = build_ha_model(facts)
     if view.resources is None:
         raise Refused("the HA resource configuration could not be read")
-    known = {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in (view.guests or {}).items()}
-    lists = [node.guests_here.value for node in facts.responding_nodes if node.guests_here and node.guests_here.value]
-    named = [
-        str(entry.vmid)
-        for guest_list in lists
-        for entry in (*guest_list.vms, *guest_list.containers)
-        if entry.name == guest
-    ]
+    known, named = _sids_by_vmid(facts), _vmids_by_name(facts).get(guest, ())
     if len(named) > 1:
         raise UsageError(f"several guests are named {guest}: {', '.join(named)}", hint="specify the VMID instead")
     sid = known.get(named[0] if named and guest not in known else guest, guest)
@@ -229,27 +222,60 @@ def _resolve_sid(facts: ClusterFacts, view: HaModel, guest: str) -> str:
     return sid
 
 
-def _active_rules(view: HaModel) -> tuple[Constraint, ...]:
+@cached_per_facts
+def _sids_by_vmid(facts: ClusterFacts) -> Mapping[str, str]:
+    return {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in (build_ha_model(facts).guests or {}).items()}
+
+
+@cached_per_facts
+def _vmids_by_name(facts: ClusterFacts) -> Mapping[str | None, Sequence[str]]:
+    vmids = defaultdict(list)
+    for node in facts.responding_nodes:
+        if node.guests_here and (guests := node.guests_here.value):
+            for guest in (*guests.vms, *guests.containers):
+                vmids[guest.name].append(str(guest.vmid))
+    return vmids
+
+
+@cached_per_facts
+def _active_rules(facts: ClusterFacts) -> tuple[Constraint, ...]:
     """Return the rules and groups that the CRM applies."""
     return tuple(
         evaluation.constraint
-        for evaluation in evaluate_rules(view)
+        for evaluation in evaluate_rules(build_ha_model(facts))
         if not (evaluation.conflicts or evaluation.constraint.disabled)
     )
 
 
-def _kept_together_with(rules: tuple[Constraint, ...], sid: str) -> tuple[str, ...]:
-    together = (merged.guests for merged in merge_positive_rules(rules) if sid in merged.guests)
-    return tuple(sorted({other for guests in together for other in guests} - {sid}))
+@cached_per_facts
+def _rule_positions(facts: ClusterFacts) -> Mapping[str, Sequence[int]]:
+    positions = defaultdict(list)
+    for position, rule in enumerate(_active_rules(facts)):
+        for sid in rule.resources:
+            positions[sid].append(position)
+    return positions
 
 
-def _separated_pairs(
-    rules: tuple[Constraint, ...], rule: Constraint, movers: tuple[str, ...]
-) -> Iterator[tuple[str, str]]:
+def _rules_of(facts: ClusterFacts, sids: Sequence[str]) -> list[Constraint]:
+    """Return the active rules and groups that list any of *sids*, in the order of their files."""
+    positions = {position for sid in sids for position in _rule_positions(facts).get(sid, ())}
+    return [_active_rules(facts)[position] for position in sorted(positions)]
+
+
+@cached_per_facts
+def _together(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
+    return kept_together(_active_rules(facts))
+
+
+def _kept_together_with(facts: ClusterFacts, sid: str) -> tuple[str, ...]:
+    return tuple(sorted(other for other in _together(facts).get(sid, ()) if other != sid))
+
+
+def _separated_pairs(facts: ClusterFacts, rule: Constraint, movers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
     """Yield pairs of one of the *movers* and a resource from which *rule* keeps it apart, or a companion of one."""
     mover = next((sid for sid in movers if sid in rule.resources), None)
     if rule.positive is False and mover is not None:
-        rivals = (other for listed in rule.resources for other in (listed, *_kept_together_with(rules, listed)))
+        rivals = (other for listed in rule.resources for other in (listed, *_kept_together_with(facts, listed)))
         yield from ((mover, other) for other in dict.fromkeys(rivals) if other not in movers)
 
 

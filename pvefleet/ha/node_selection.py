@@ -14,7 +14,7 @@ from math import hypot, sqrt
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.ha.report import RuleKind
 from pvefleet.ha.rule_compliance import resolve_rules
-from pvefleet.ha.rule_conflicts import merge_positive_rules
+from pvefleet.ha.rule_conflicts import kept_together
 
 _FALLBACK_PRIORITY = -1
 """The priority of the nodes that a non-strict rule does not list."""
@@ -72,7 +72,6 @@ def placement_constraints(view: HaModel) -> PlacementConstraints:
     all_rules, _, bound = resolve_rules(view)
     in_force = [rule for rule in all_rules if rule.key in bound]
     nodes: dict[str, Mapping[str, int]] = {}
-    mates: dict[str, frozenset[str]] = {}
     rivals: dict[str, set[str]] = defaultdict(set)
     failback: dict[str, bool] = {}
     for rule in in_force:
@@ -89,11 +88,8 @@ def placement_constraints(view: HaModel) -> PlacementConstraints:
                 rivals[sid].update(other for other, listed_sid in others.items() if listed_sid != sid)
             for sid, listed_sid in others.items():
                 rivals[sid].update(other for other in rule.resources if other != listed_sid)
-    for group in merge_positive_rules(in_force):
-        for sid in group.guests:
-            mates[sid] = mates[sid] | group.guests if sid in mates else group.guests
     apart = {sid: frozenset(others_apart - {sid}) for sid, others_apart in rivals.items()}
-    return PlacementConstraints(nodes, mates, apart, failback)
+    return PlacementConstraints(nodes, kept_together(in_force), apart, failback)
 
 
 class NodeLoads:

@@ -23,7 +23,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.findings.guest_power import GUEST_IS_LOCKED
 from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.steps import guest_state, pending_imports
 from pvefleet.guests.steps.guest_state import GuestPromise
@@ -312,7 +312,7 @@ def is_not_running_anywhere(facts: ClusterFacts, *, vmid: int) -> Verdict:
 
 def is_guest_unlocked(facts: ClusterFacts, *, vmid: int) -> Verdict:
     """Check that the guest is not locked. A lock would make the start fail and put the resource in error again."""
-    guest = next((candidate for candidate in guest_inventory(facts).guests if candidate.vmid == vmid), None)
+    guest = guests_by_vmid(facts).get(vmid)
     if guest is None or guest.lock is None:
         return unmet(f"the configuration of guest {vmid} could not be read")
     if guest.lock:

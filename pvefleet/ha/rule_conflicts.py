@@ -118,6 +118,15 @@ def merge_positive_rules(constraints: Iterable[Constraint]) -> tuple[MergedRules
     return tuple(MergedRules(tuple(rules), frozenset(guests)) for rules, guests in sets)
 
 
+def kept_together(active_rules: Iterable[Constraint]) -> Mapping[str, frozenset[str]]:
+    """Map each resource to the resources that are kept together with it, including itself."""
+    together: dict[str, frozenset[str]] = {}
+    for group in merge_positive_rules(active_rules):
+        for sid in group.guests:
+            together[sid] = together[sid] | group.guests if sid in together else group.guests
+    return together
+
+
 def companions_of_rules(active_rules: Sequence[Constraint]) -> Mapping[RuleKey, Mapping[str, str]]:
     """Return the companions of each active rule: resources that it binds indirectly, without listing them.
 
@@ -131,10 +140,9 @@ def companions_of_rules(active_rules: Sequence[Constraint]) -> Mapping[RuleKey, 
         for sid in rule.resources:
             for index in sets_of.get(sid, ()):
                 first.setdefault(index, sid)
+        listed = frozenset(rule.resources)
         companions_by_rule[rule.key] = {
-            other: sid
-            for index, sid in first.items()
-            for other in sorted(joined[index].guests.difference(rule.resources))
+            other: sid for index, sid in first.items() for other in sorted(joined[index].guests - listed)
         }
     return companions_by_rule
 

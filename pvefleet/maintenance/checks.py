@@ -10,7 +10,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
-from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.guests.inventory import CONSOLE_TASKS, guests_by_vmid
 from pvefleet.guests.steps import gates
 from pvefleet.ha.report import Maintenance
 from pvefleet.ha.report_rows import active_resources_on, node_rows
@@ -149,7 +149,7 @@ def accepts_guests(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = False) -> Verdict:
     """Check that the guest can still migrate to *node*, to which other guests may have moved in the meantime."""
-    guest = next((candidate for candidate in guest_inventory(facts).guests if candidate.vmid == vmid), None)
+    guest = guests_by_vmid(facts).get(vmid)
     if guest is None:
         return unmet(f"guest {vmid} was not found in the guest list")
     fit = destination(facts, node, MigrationMode.MIGRATE).fit(guest)

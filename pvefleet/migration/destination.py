@@ -340,7 +340,7 @@ def _storage_change_obstacles(node: Destination, guest: Guest, *, by_ha: bool) -
             f"HA ignores the target storage; first remove the guest from HA: {PROGRAM} ha.remove {guest.vmid}"
         )
     if guest.vmid in node.replicated and node.view and any(volume.dataset for volume in volumes):
-        job = next(job.id for job in node.view.jobs if job.guest == guest.vmid)
+        job = next(job.id for job in node.view.jobs_of(guest.vmid))
         command = f"{PROGRAM} replication.delete {job}"
         yield Obstacle(f"replication needs the same storage on every node; first remove the job: {command}")
 

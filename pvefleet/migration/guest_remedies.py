@@ -10,7 +10,7 @@ from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, rema
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, with_program_name
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import Guest, guests_by_vmid
 from pvefleet.guests.placement.fit import Fit
 from pvefleet.guests.placement.node_fit import can_migrate, can_recover
 from pvefleet.guests.placement.prerequisites import migration_obstacles
@@ -29,7 +29,7 @@ _MAX_GUESTS = 100
 
 def remedies(facts: ClusterFacts, blocked: Mapping[int, Mapping[str, Fit]]) -> Iterator[NextStep]:
     """Yield the remedies for the guests of *blocked*, which holds whether each guest fits each other node."""
-    guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+    guests = guests_by_vmid(facts)
     labels: dict[Fix, list[str]] = defaultdict(list)
     omitted = []
     for number, (vmid, fits) in enumerate(sorted(blocked.items())):
@@ -60,7 +60,7 @@ def obstacle_fix(facts: ClusterFacts, guest: Guest, target: str, fit: Fit) -> Fi
 
 def migration_hint(facts: ClusterFacts, vmid: int, target: str, storage_map: StorageMap = SAME_STORAGES) -> Fix:
     """Return the hint for a refused migration to *target*, which may be empty for any node."""
-    guest = next((guest for guest in guest_inventory(facts).guests if guest.vmid == vmid), None)
+    guest = guests_by_vmid(facts).get(vmid)
     fix: Fix = ()
     if guest and target:
         fix = obstacle_fix(facts, guest, target, can_migrate(facts, guest, target, storage_map=storage_map))

@@ -94,6 +94,7 @@ def migration_plan(
         for name in names
     ]
     migrations: list[Migration] = []
+    ha_targets: dict[str, str] = {}
     staying: list[NotMoved] = []
     from_copies: list[ReplicaRecovery] = []
     left_behind: list[NotMoved] = []
@@ -112,7 +113,7 @@ def migration_plan(
         if with_ha and not by_ha and _is_managed_by_ha(facts, guest):
             settled = Placement(f"HA cannot migrate the guest: {ha_accepts.why}; check HA: {PROGRAM} ha.status")
         elif by_ha and not to:
-            settled = _place_by_ha_rules(facts, guest, nodes, migrations)
+            settled = _place_by_ha_rules(facts, guest, nodes, ha_targets)
         else:
             settled = place_guest(guest, nodes, by_ha=by_ha)
         if isinstance(settled.result, str):
@@ -125,8 +126,11 @@ def migration_plan(
             doubts[guest.vmid] = relevant
         if isinstance(settled.result, ReplicaRecovery):
             from_copies.append(settled.result)
+        elif by_ha:
+            migrations.append(replace(settled.result, ha=sid_of(guest)))
+            ha_targets[sid_of(guest)] = settled.result.target
         else:
-            migrations.append(replace(settled.result, ha=sid_of(guest)) if by_ha else settled.result)
+            migrations.append(settled.result)
     return MigrationPlan(
         tuple(sorted(migrations, key=lambda migration: migration.vmid)),
         tuple(sorted(staying, key=lambda guest: guest.vmid)),
@@ -170,12 +174,11 @@ def open_doubts(fits: Iterable[Fit]) -> tuple[Doubt, ...]:
 
 
 def _place_by_ha_rules(
-    facts: ClusterFacts, guest: Guest, nodes: Iterable[Destination], planned: Iterable[Migration]
+    facts: ClusterFacts, guest: Guest, nodes: Iterable[Destination], planned: Mapping[str, str]
 ) -> Placement:
-    """Place an HA guest on a node that its rules allow, taking the already *planned* migrations into account."""
-    orders = {migration.ha: migration.target for migration in planned if migration.ha}
+    """Place an HA guest on a node that its rules allow, given the *planned* target of other HA resources."""
     others = [node for node in nodes if node.to != guest.node]
-    objections = [MoveRequest(MIGRATE, sid_of(guest), node.to).rejection_reason(facts, orders) for node in others]
+    objections = [MoveRequest(MIGRATE, sid_of(guest), node.to).rejection_reason(facts, planned) for node in others]
     allowed = [node for node, why in zip(others, objections, strict=True) if not why]
     return Placement(objections[0]) if others and not allowed else place_guest(guest, allowed, by_ha=True)
 

@@ -148,6 +148,4 @@ def unreplicated_data_lines(facts: ClusterFacts, view: ReplicationView, job: Rep
 
 def _other_targets(view: ReplicationView, job: ReplicationJob) -> list[str]:
     """Return the nodes to which other jobs replicate the same guest."""
-    return sorted(
-        {effective_target(view, other) for other in view.jobs if other.guest == job.guest and other.id != job.id}
-    )
+    return sorted({effective_target(view, other) for other in view.jobs_of(job.guest) if other.id != job.id})

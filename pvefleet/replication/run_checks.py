@@ -69,8 +69,7 @@ def run_timeout(view: ReplicationView, place: JobPlace) -> float:
     state = _state(owner, place)
     if owner is None or state is None or not state.last_sync:
         return STALL_SECONDS
-    durations = sum(job_state.duration or 0.0 for job_state in (owner.states or {}).values())
-    return min(STALL_SECONDS, _SCHEDULER_WAIT + _SLOWDOWN_FACTOR * durations)
+    return min(STALL_SECONDS, _SCHEDULER_WAIT + _SLOWDOWN_FACTOR * owner.total_duration)
 
 
 def is_replicating(view: ReplicationView, place: JobPlace) -> bool:

@@ -86,7 +86,7 @@ def replication_fix(view: ReplicationView, vmid: int, reachable_node: str) -> tu
             ),
             *LIST_BACKUP_JOBS,
         ), reachable_node
-    if any(job.guest == vmid for job in view.jobs):
+    if view.jobs_of(vmid):
         return (
             (
                 remark("The guest has a replication job, but no replica that it could start from"),

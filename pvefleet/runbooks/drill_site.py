@@ -26,7 +26,7 @@ from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.findings.kind import Kind, PlaceholderValue
 from pvefleet.guests.backup.restore_points import restore_points
 from pvefleet.guests.backup.restore_tests import last_test_of_config
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.guests.replicas.model import replication_view
@@ -94,7 +94,7 @@ class _SiteDrill:
         self._facts, self._options, self._rpo = facts, options, objectives.backup_rpo_seconds
         self.source, self._view = options.source, replication_view(facts)
         self._is_source_known = source_guests is not None
-        self._guests = {guest.vmid: guest for guest in guest_inventory(source_guests).guests} if source_guests else {}
+        self._guests = guests_by_vmid(source_guests) if source_guests else {}
         self._omitted = _guests_without_objective(source_guests, objectives.backup_exempt) if source_guests else set()
         self._names: dict[str, PlaceholderValue] = {
             "here": facts.cluster,

@@ -50,14 +50,11 @@ def rules_using_node(ha: HaModel, node: str, pve_names: Mapping[str, str]) -> It
             yield value(rule.id, set_rule, rule.nodes, ("--disable", "1"), ("--delete", "disable"))
 
 
-def kept_together(ha: HaModel, sid: str) -> frozenset[str]:
-    """Return the resources that HA keeps on the same node as *sid*, including *sid*. HA merges overlapping rules."""
-    rules = [
-        frozenset(rule.resources)
-        for rule in ha.rules or ()
-        if rule.type == "resource-affinity" and rule.affinity == "positive" and not rule.disabled
-    ]
-    together = frozenset({sid})
-    while (merged := together.union(*(rule for rule in rules if rule & together))) != together:
-        together = merged
+def kept_together(ha: HaModel) -> Mapping[str, frozenset[str]]:
+    """Map each resource to those that HA keeps on the same node, including itself. HA merges overlapping rules."""
+    together: dict[str, frozenset[str]] = {}
+    for rule in ha.rules or ():
+        if rule.type == "resource-affinity" and rule.affinity == "positive" and not rule.disabled:
+            merged = frozenset(rule.resources).union(*{together[sid] for sid in rule.resources if sid in together})
+            together |= dict.fromkeys(merged, merged)
     return together

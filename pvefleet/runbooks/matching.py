@@ -65,8 +65,7 @@ def ranked_row(
     command = _suggested_command(runbook, templates, findings) if fits else ""
     messages = tuple(finding.message for finding in fits)
     position = findings.index(fits[0]) if fits else len(findings)
-    effects = (findings.index(finding) for finding in _consequences(runbook, templates.values, fits, findings))
-    first = min((position, *effects))
+    first = min((position, *_consequence_positions(runbook, templates.values, fits, findings)))
     rank = Rank(first, first == position, position)
     return rank, RunbookRow(runbook.name, runbook.when, runbook.touches, runbook.takes, own, messages, command)
 
@@ -86,26 +85,29 @@ def _suggested_command(runbook: Runbook, templates: Templates, findings: Sequenc
     return f"{PROGRAM} -H {shlex.quote(f'@{here}')}{command.removeprefix(PROGRAM)}"
 
 
-def _consequences(
+def _consequence_positions(
     runbook: Runbook, values: Mapping[str, Any], fits: Sequence[Finding], findings: Sequence[Finding]
-) -> Iterator[Finding]:
-    """Yield the findings that may be consequences of the findings in *fits*."""
-    affected_nodes = {node for finding in fits for node in _affected_nodes(finding, values)}
-    return (
-        finding
-        for finding in findings
-        if finding.code.startswith(runbook.causes) and affected_nodes & _affected_nodes(finding, values)
-    )
+) -> Iterator[int]:
+    """Yield the positions of the findings that may be consequences of the findings in *fits*."""
+    nodes_by_subject = _nodes_by_subject(values) if fits else {}
+
+    def nodes_of(finding: Finding) -> set[str]:
+        # The subject of a link is pve02/link1, and that of a snapshot is 100/NAME.
+        return nodes_by_subject.get(finding.subject.partition("/")[0], set())
+
+    affected_nodes = {node for finding in fits for node in nodes_of(finding)}
+    for position, finding in enumerate(findings):
+        if finding.code.startswith(runbook.causes) and affected_nodes & nodes_of(finding):
+            yield position
 
 
-def _affected_nodes(finding: Finding, values: Mapping[str, Any]) -> set[str]:
-    """Return the nodes that a finding concerns: its subject, a guest's node, a job's two nodes, or all nodes."""
+def _nodes_by_subject(values: Mapping[str, Any]) -> Mapping[str, set[str]]:
+    """Map each subject to the nodes that it concerns: the node itself, a guest's node, a job's nodes, or all nodes."""
     nodes_by_subject = {node.name: {node.name} for node in values["nodes"]}
     nodes_by_subject |= {guest.id: {guest.node.name} for guest in values["guests"]}
     nodes_by_subject |= {job.id: {job.guest.node.name, job.target.name} for job in values["jobs"]}
     nodes_by_subject.setdefault(values["cluster"], {node.name for node in values["nodes"]})
-    # The subject of a link is pve02/link1, and that of a snapshot is 100/NAME.
-    return nodes_by_subject.get(finding.subject.partition("/")[0], set())
+    return nodes_by_subject
 
 
 def run_command_line(

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
 from typing import Any
 
 from pvefleet.core.advice import pvefleet_step
@@ -68,7 +69,7 @@ def resolve_parameters(
             choices[parameter.name] = subjects
         elif not text:
             text = subjects[0] if subjects else templates.text(parameter.default, "plain").strip()
-        value = _value(parameter, text, templates.values) if text else None
+        value = _converter(parameter, templates.values)(text) if text else None
         if text and value is None and parameter.name in given:
             raise _invalid_value_error(parameter, text, templates.values)
         settings.append(Setting(parameter.name, parameter.about, "" if value is None else str(value)))
@@ -102,33 +103,39 @@ def require_all_parameters(runbook: Runbook, resolved: ResolvedParameters) -> No
 
 def _subjects(parameter: Parameter, values: Mapping[str, Any], findings: Sequence[Finding]) -> tuple[str, ...]:
     """Return the valid subjects of the findings for the first of the parameter's codes that has any."""
+    convert = _converter(parameter, values)
     for code in parameter.codes:
         subjects = [finding.subject for finding in findings if finding.code.startswith(code)]
         if parameter.kind is ParameterKind.GUEST:
             # The subject of a snapshot finding is 100/NAME.
             subjects = [subject.partition("/")[0] for subject in subjects]
-        if valid := tuple(
-            dict.fromkeys(subject for subject in subjects if _value(parameter, subject, values) is not None)
-        ):
+        if valid := tuple(dict.fromkeys(subject for subject in subjects if convert(subject) is not None)):
             return valid
     return ()
 
 
-def _value(parameter: Parameter, text: str, values: Mapping[str, Any]) -> Any:
-    """Convert *text* to a value of the parameter's kind. Return None if it is not a valid value."""
-    if parameter.kind is ParameterKind.TEXT:
-        return text
-    if parameter.kind is ParameterKind.NETWORK_STORAGE:
-        return None if text in values["other_storages"] else text
-    if parameter.kind is ParameterKind.NUMBER:
-        return int(text) if text.isascii() and text.isdecimal() else None
-    if parameter.kind is ParameterKind.RESTORABLE_GUEST:
-        return next((guest for guest in (*values["guests"], *values["deleted_guests"]) if guest.id == text), None)
-    candidates = values[_VALUE_LISTS[parameter.kind]]
-    same_hosts = (
-        candidate for candidate in candidates if isinstance(candidate, NodeValue) and same_host(text, candidate.pve)
-    )
-    return next((candidate for candidate in candidates if str(candidate) == text), next(same_hosts, None))
+def _converter(parameter: Parameter, values: Mapping[str, Any]) -> Callable[[str], Any]:
+    """Return a function that converts a text to a value of the parameter's kind, or to None if the text is invalid."""
+
+    @cache
+    def by_text() -> Mapping[str, Any]:
+        if parameter.kind is ParameterKind.RESTORABLE_GUEST:
+            return {guest.id: guest for guest in reversed((*values["guests"], *values["deleted_guests"]))}
+        return {str(candidate): candidate for candidate in reversed(list(values[_VALUE_LISTS[parameter.kind]]))}
+
+    def convert(text: str) -> Any:
+        if parameter.kind is ParameterKind.TEXT:
+            return text
+        if parameter.kind is ParameterKind.NETWORK_STORAGE:
+            return None if text in values["other_storages"] else text
+        if parameter.kind is ParameterKind.NUMBER:
+            return int(text) if text.isascii() and text.isdecimal() else None
+        if text in by_text():
+            return by_text()[text]
+        nodes = (candidate for candidate in by_text().values() if isinstance(candidate, NodeValue))
+        return next((node for node in nodes if same_host(text, node.pve)), None)
+
+    return convert
 
 
 def _invalid_value_error(parameter: Parameter, text: str, values: Mapping[str, Any]) -> UsageError:

@@ -306,7 +306,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
 
 def _deleted_guest(facts: ClusterFacts, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
     """Return a guest without a configuration. Its replication jobs may still exist."""
-    jobs = [job for job in replication_view(facts).jobs if job.guest == vmid and job.target in nodes]
+    jobs = [job for job in replication_view(facts).jobs_of(vmid) if job.target in nodes]
     last_nodes = (*(job.source or "" for job in jobs), backup_to_restore(facts, vmid, "")[0], *nodes)
     guest = GuestValue(str(vmid), next(nodes[name] for name in last_nodes if name in nodes), exists=False)
     guest.jobs = [JobValue(job.id, guest, nodes[job.target], job.schedule or "*/15", not job.disabled) for job in jobs]
@@ -318,8 +318,9 @@ def _add_ha_rules(facts: ClusterFacts, nodes: Mapping[str, NodeValue], guests: M
     for node in nodes.values():
         node.ha_rules = list(rules_using_node(ha, node.name, pve_names))
     managed = {guest.sid: guest for guest in guests.values() if guest.ha}
+    together = kept_together(ha)
     for sid, guest in managed.items():
-        guest.together = [managed[other] for other in sorted(kept_together(ha, sid)) if other in managed]
+        guest.together = [managed[other] for other in sorted(together.get(sid, {sid})) if other in managed]
 
 
 def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:

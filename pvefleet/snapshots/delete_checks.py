@@ -236,7 +236,7 @@ def unread_replica_finding(node: str) -> Finding:
 
 def why_job_cannot_run(facts: ClusterFacts, place: JobPlace) -> Finding | None:
     """Return the finding that explains why a replication job cannot run, or None."""
-    job = next(job for job in replication_view(facts).jobs if job.id == place.job)
+    job = replication_view(facts).jobs_by_id[place.job]
     return next(run_blocker_findings(replication_view(facts), job, place.owner), None)
 
 

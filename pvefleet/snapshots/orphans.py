@@ -191,7 +191,7 @@ def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
     job = _JOB.fullmatch(name)
     if job is None:
         return OrphanKind.NO_ENTRY
-    known = replication.file is None or any(configured.id == job[1] for configured in replication.jobs)
+    known = replication.file is None or job[1] in replication.jobs_by_id
     return None if known else OrphanKind.NO_JOB
 
 

@@ -208,7 +208,7 @@ def _newer_than(facts: ClusterFacts, node: str, points: RollbackPoints) -> Itera
 def _copies(facts: ClusterFacts, guest: Guest, datasets: Sequence[str]) -> Mapping[str, Sequence[str]]:
     """Map the guest's node to *datasets*, and each replication target to the datasets that are replicated."""
     view = replication_view(facts)
-    targets = [effective_target(view, job) for job in view.jobs if job.guest == guest.vmid and not job.remove_job]
+    targets = [effective_target(view, job) for job in view.jobs_of(guest.vmid) if not job.remove_job]
     if not targets or guest.conf is None:
         return {guest.node: datasets}
     replicated = set(replicated_datasets(guest.vmid, guest.conf, view.storages or {}).values())

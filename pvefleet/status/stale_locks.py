@@ -78,10 +78,12 @@ def _suspects(facts: ClusterFacts) -> Iterator[Guest]:
         if not is_pmxcfs_writable(facts, node=node.name).met:
             continue
         unproven = _WITHOUT_TASK if online <= tasks.read_nodes else _WITHOUT_TASK | _HELD_FROM_OTHER_NODES
+        resources = ha_resources(node)
+        managed = None if resources is None else {resource.vmid for resource in resources}
         for locked in _locked_guests(node):
             is_idle = tasks.has_task(locked.vmid, node.name, locked.conf) is False
             if is_idle and locked.conf.get("lock") not in unproven and not _is_removed_automatically(node, locked):
-                yield _idle_guest(node, locked)
+                yield _idle_guest(node, locked, ha_managed=None if managed is None else locked.vmid in managed)
 
 
 def _is_removed_automatically(node: NodeFacts, locked: LockedGuest) -> bool:
@@ -93,10 +95,9 @@ def _is_removed_automatically(node: NodeFacts, locked: LockedGuest) -> bool:
     return bool(is_booting) and locked.conf.get("lock") == "backup"
 
 
-def _idle_guest(node: NodeFacts, locked: LockedGuest) -> Guest:
+def _idle_guest(node: NodeFacts, locked: LockedGuest, *, ha_managed: bool | None) -> Guest:
     processes = node.guest_processes.value if node.guest_processes else None
     state = GuestState.RUNNING if processes and locked.vmid in processes.of_type(locked.type) else GuestState.STOPPED
-    resources = ha_resources(node)
     return Guest(
         vmid=locked.vmid,
         type=locked.type,
@@ -109,7 +110,7 @@ def _idle_guest(node: NodeFacts, locked: LockedGuest) -> Guest:
         config_from=node.name,
         config_missing=False,
         pool=None,
-        ha_managed=None if resources is None else any(resource.vmid == locked.vmid for resource in resources),
+        ha_managed=ha_managed,
         has_running_task=False,
         owner_down=False,
     )

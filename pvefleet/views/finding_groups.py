@@ -7,7 +7,6 @@ import shlex
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache
 
 from pvefleet.core.advice import Fix, remark
 from pvefleet.core.finding import Finding, Severity
@@ -24,6 +23,7 @@ _MAX_HOSTS = 32
 """The maximum number of names in a command, which is the size of the largest cluster."""
 _NAME = "\0"
 """The placeholder for a finding's subject in texts that are compared."""
+_NAME_START, _NAME_END = re.compile(r"(?<![\w.-])"), re.compile(r"(?![\w-]|\.\w)")
 _NUMBER = re.compile(r"\d+(?:\.\d+)?")
 
 
@@ -98,18 +98,22 @@ def _merged(group: Sequence[Finding], translate: Callable[[str], str], max_names
 def _name(finding: Finding) -> str:
     """Return the name that the message uses for its subject. For ``pve02/link1`` that may be just ``pve02``."""
     names = (finding.subject, finding.subject.partition("/")[0])
-    return next((name for name in names if name and _token(name).search(finding.message)), finding.subject)
+    return next((name for name in names if name and _mask(finding.message, name) != finding.message), finding.subject)
 
 
-@lru_cache(4096)
-def _token(name: str) -> re.Pattern[str]:
-    return re.compile(rf"(?<![\w.-]){re.escape(name)}(?![\w-]|\.\w)")
+def _mask(text: str, name: str) -> str:
+    """Replace *name* wherever it is not part of a longer name. Compiling a pattern for each name would be slow."""
+    parts, copied, start = [], 0, -1
+    while name and (start := text.find(name, max(copied, start + 1))) >= 0:
+        if _NAME_START.match(text, start) and _NAME_END.match(text, start + len(name)):
+            parts.append(text[copied:start])
+            copied = start + len(name)
+    return _NAME.join((*parts, text[copied:]))
 
 
 def _masked(text: str, finding: Finding) -> str:
     """Return *text* with a placeholder for the subject of *finding*, so that texts can be compared."""
-    name = _name(finding)
-    return _token(name).sub(_NAME, text) if name in text and name else text
+    return _mask(text, _name(finding))
 
 
 def _with_all_names(text: str, names: str) -> str | None:

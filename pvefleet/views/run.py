@@ -142,7 +142,8 @@ def print_refused_plan(report: PlanReport, console: Console) -> None:
 def _print_findings(report: PlanReport, console: Console) -> None:
     """Print the findings, with those that block the plan last. Only a wide plan has the routine notes."""
     refusing = report.blocking_findings
-    others = (finding for finding in report.findings if finding not in refusing)
+    blocking = set(refusing)
+    others = (finding for finding in report.findings if finding not in blocking)
     if not shows_all_columns(console):
         others = (finding for finding in others if not kind_by_code(finding.code).routine)
     print_findings((*others, *refusing), console, if_none="")

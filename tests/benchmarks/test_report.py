@@ -13,6 +13,7 @@ from benchmarks.report import (
     METHOD_END,
     METHOD_START,
     Comparison,
+    Growth,
     Results,
     Row,
     Table,
@@ -31,7 +32,7 @@ DRAIN = Results((Table("Drain", (NATIVE, PVEFLEET)),), (Comparison("drain", PVEF
 
 def report_lines(*rows: Row, base: str = "pvefleet") -> list[str]:
     results = Results((Table("A title", rows, base=base),))
-    return format_details("# Head\n", [results], []).splitlines()
+    return format_details("# Head\n", [results]).splitlines()
 
 
 def test_benchmark_report_shows_ratios_of_medians_with_their_range() -> None:
@@ -56,23 +57,38 @@ def test_benchmark_report_shows_no_ratio_if_the_base_case_failed() -> None:
 
 
 def test_benchmark_summary_divides_the_median_of_pvefleet_by_that_of_the_baseline() -> None:
-    assert "| drain | native | 0.33 | 2 | 6 |" in format_summary([DRAIN]).splitlines()
+    assert "| drain | native | 0.33 | 2 | 6 | 3 |" in format_summary([DRAIN]).splitlines()
 
 
 def test_benchmark_summary_shows_no_ratio_if_either_side_failed() -> None:
     comparisons = (Comparison("drain", PVEFLEET.sample, BROKEN), Comparison("start", BROKEN.sample, NATIVE))
     lines = format_summary([Results((), comparisons)]).splitlines()
-    assert "| drain | broken | not measured | 2 | not run |" in lines
-    assert "| start | native | not measured | not run | 6 |" in lines
+    assert "| drain | broken | not measured | 2 | not run | 0 |" in lines
+    assert "| start | native | not measured | not run | 6 | 0 |" in lines
 
 
-def test_benchmark_summary_is_omitted_if_no_benchmark_has_a_summary_row() -> None:
-    assert format_summary([Results(DRAIN.tables)]) == ""
+def test_benchmark_summary_lists_failed_benchmarks_and_failed_cases() -> None:
+    lines = format_summary([Results((Table("Drain", (BROKEN,)),))], ["32 nodes: no lab"]).splitlines()
+    assert {"- 32 nodes: no lab", "- Drain, broken: exited with 2"} <= set(lines)
+    assert "No benchmark failed." in format_summary([DRAIN])
+
+
+def test_benchmark_summary_calls_a_single_run_a_single_run() -> None:
+    summary = format_summary([Results((), (Comparison("drain", Sample((3.0,)), NATIVE),))])
+    assert "| drain | native | 0.50 | 3 | 6 | single run |" in summary.splitlines()
+
+
+def test_benchmark_summary_names_the_worst_growth_of_time_and_of_memory() -> None:
+    small = Sample((1.0,), peak_mib=1)
+    slow = Growth("guest.list", "normal", small, Sample((40.0,), peak_mib=10))
+    large = Growth("ha.status", "normal", small, Sample((10.0,), peak_mib=20))
+    lines = format_summary([Results((), growth=(slow, large))]).splitlines()
+    assert {"- Processor time: 40.0 times, for `guest.list`.", "- Memory: 20.0 times, for `ha.status`."} <= set(lines)
 
 
 def test_benchmark_report_lists_the_resource_use() -> None:
     figures = {"status": peak_memory(Sample((1.0,), peak_mib=61.84)), "logs": peak_memory(BROKEN.sample)}
-    details = format_details("# Head\n", [Results((), resource_use=figures)], [])
+    details = format_details("# Head\n", [Results((), resource_use=figures)])
     assert details.endswith("| status | 61.8 MiB |\n| logs | not measured |\n")
 
 
@@ -122,8 +138,4 @@ def test_benchmark_run_saves_the_other_results_if_one_benchmark_fails(
     monkeypatch.setattr(run, "WITH_OWN_LABS", {"membership": Mock(side_effect=BenchError("no lab"))})
     with pytest.raises(BenchError, match="membership: no lab"):
         run.main()
-    assert {"| drain | native | 0.33 | 2 | 6 |", "- membership: no lab"} <= set(page.read_text().splitlines())
-
-
-def test_benchmark_report_lists_the_problems_of_the_run() -> None:
-    assert "- 32 nodes: no lab" in format_details("# Head\n", [], ["32 nodes: no lab"]).splitlines()
+    assert {"| drain | native | 0.33 | 2 | 6 | 3 |", "- membership: no lab"} <= set(page.read_text().splitlines())

@@ -152,7 +152,8 @@ class PlanReport:
     @property
     def blocking_findings(self) -> tuple[Finding, ...]:
         """The findings that block the change."""
-        return tuple(finding for finding in self.findings if f"{finding.code}:{finding.subject}" in self.refusals)
+        refusals = set(self.refusals)
+        return tuple(finding for finding in self.findings if f"{finding.code}:{finding.subject}" in refusals)
 
     @property
     def reasons(self) -> tuple[str, ...]:

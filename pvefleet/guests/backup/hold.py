@@ -94,8 +94,12 @@ def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
     ha = build_ha_model(facts)
     if ha.resources is None or ha.files is None or ha.files.manager.problem:
         return unmet("the HA configuration (/etc/pve/ha) could not be read")
-    managed = {*ha.services, *(sid for sid, resource in ha.resources.items() if resource.state != "ignored")}
-    pending = [vmid for vmid in vmids if f"vm:{vmid}" in managed or f"ct:{vmid}" in managed]
+    resources = ha.resources
+
+    def is_managed(sid: str) -> bool:
+        return sid in ha.services or (sid in resources and resources[sid].state != "ignored")
+
+    pending = [vmid for vmid in vmids if is_managed(f"vm:{vmid}") or is_managed(f"ct:{vmid}")]
     return unmet(f"HA still manages {format_vmids(pending)}") if pending else MET
 
 

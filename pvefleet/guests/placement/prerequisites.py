@@ -16,7 +16,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.node_logins import MIGRATION, REPLICATION
 from pvefleet.guests.backup.backups import disks_outside_backup
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
@@ -66,7 +66,7 @@ def failed_start_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstac
 
 def why_start_fails(facts: ClusterFacts, vmid: int) -> Obstacle | None:
     """Return the first of the :func:`failed_start_obstacles` of a guest, if its configuration was read."""
-    guest = next((guest for guest in guest_inventory(facts).guests if guest.vmid == vmid), None)
+    guest = guests_by_vmid(facts).get(vmid)
     return next(failed_start_obstacles(facts, guest), None) if guest else None
 
 
@@ -97,10 +97,10 @@ def migration_doubts(facts: ClusterFacts, targets: Mapping[int, str]) -> Iterato
 
 def why_migration_fails(facts: ClusterFacts, vmid: int, targets: Iterable[str]) -> Obstacle | None:
     """Return the first of the :func:`migration_obstacles` of a guest for any of the *targets*."""
-    guests = (guest for guest in guest_inventory(facts).guests if guest.vmid == vmid)
-    return next(
-        (found for guest in guests for node in targets for found in migration_obstacles(facts, guest, node)), None
-    )
+    guest = guests_by_vmid(facts).get(vmid)
+    if guest is None:
+        return None
+    return next((found for node in targets for found in migration_obstacles(facts, guest, node)), None)
 
 
 def replication_obstacles(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:

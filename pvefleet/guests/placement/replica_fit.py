@@ -145,7 +145,7 @@ def run_loses_no_data(facts: ClusterFacts, *, copy: JobPlace, accepted: Collecti
 def enabling_loses_no_data(facts: ClusterFacts, *, job: str) -> Verdict:
     """Check that the next run of *job* destroys no data. A failover may have reversed the job since the plan."""
     view = replication_view(facts)
-    entry = next((entry for entry in view.jobs if entry.id == job), None)
+    entry = view.jobs_by_id.get(job)
     if entry is None:
         return unmet(f"replication job {job} was not found")
     return run_loses_no_data(facts, copy=JobPlace(job, view.node_of(entry.guest), effective_target(view, entry)))

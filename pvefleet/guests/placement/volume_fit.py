@@ -174,7 +174,7 @@ def _missing_volume(facts: ClusterFacts, guest: Guest, key: str, volume: str) ->
 def _return_to(facts: ClusterFacts, guest: Guest, node: str) -> Fix:
     """Return the steps that bring the configuration to the *node* that has the disks."""
     vmid, condition = guest.vmid, f"If the guest last ran on {node}"
-    if any(job.guest == vmid for job in replication_view(facts).jobs):
+    if replication_view(facts).jobs_of(vmid):
         # A move of the file would reverse the job, which could then overwrite a newer replica.
         command = f"{PROGRAM} guest.switchover --guests {vmid} --to {node}"
         return (pvefleet_step(f"Recover the guest from its replica on {node}", command),)

@@ -340,9 +340,8 @@ def replica_target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]
         if name != view.node_of(vmid) and all(not storage.nodes or name in storage.nodes for storage in storages)
     ]
     # A job that is still being removed blocks a new job to the same node.
-    nodes = [name for name in nodes if not any(job.guest == vmid and job.target == name for job in view.jobs)]
-    used = {job.target for job in view.jobs}
-    return min(nodes, key=lambda name: (name not in used, name), default="")
+    nodes = [name for name in nodes if not any(job.target == name for job in view.jobs_of(vmid))]
+    return min(nodes, key=lambda name: (name not in view.targets, name), default="")
 
 
 def ha_replica_findings(

@@ -59,7 +59,7 @@ def require_quorate_view(facts: ClusterFacts) -> ReplicationView:
 
 def require_job(view: ReplicationView, job: str) -> ReplicationJob:
     """Return the job with this ID. If it does not exist, raise a UsageError that lists the existing jobs."""
-    found = _job(view, job)
+    found = view.jobs_by_id.get(job)
     if found is None:
         names = ", ".join(other.id for other in view.jobs[:12]) or "none"
         raise UsageError(f"replication job {job!r} does not exist", hint=f"existing jobs: {names}")
@@ -102,7 +102,7 @@ def job_is_disabled(facts: ClusterFacts, *, job: str) -> Verdict:
     view = quorate_view(facts)
     if view is None:
         return unmet(_NOT_READ)
-    found = _job(view, job)
+    found = view.jobs_by_id.get(job)
     return MET if found is None or found.disabled else unmet(f"replication job {job} is enabled")
 
 
@@ -111,7 +111,7 @@ def job_is_enabled(facts: ClusterFacts, *, job: str) -> Verdict:
     view = quorate_view(facts)
     if view is None:
         return unmet(_NOT_READ)
-    found = _job(view, job)
+    found = view.jobs_by_id.get(job)
     if found is None:
         return unmet(f"replication job {job} does not exist")
     return unmet(f"replication job {job} is disabled") if found.disabled else MET
@@ -122,7 +122,7 @@ def job_has_settings(facts: ClusterFacts, *, job: str, target: str, settings: Jo
     view = quorate_view(facts)
     if view is None:
         return unmet(_NOT_READ)
-    found = _job(view, job)
+    found = view.jobs_by_id.get(job)
     if found is None:
         return unmet(f"replication job {job} does not exist")
     if effective_target(view, found) != target:
@@ -154,10 +154,6 @@ def jobs_marked_for_removal(facts: ClusterFacts, *, jobs: tuple[str, ...], how: 
         return unmet(_NOT_READ)
     found = next((job for job in view.jobs if job.id in jobs and job.remove_job != how), None)
     return unmet(f"replication job {found.id} is not marked for removal") if found else MET
-
-
-def _job(view: ReplicationView, job: str) -> ReplicationJob | None:
-    return next((candidate for candidate in view.jobs if candidate.id == job), None)
 
 
 def _describe_settings(settings: JobSettings) -> str:

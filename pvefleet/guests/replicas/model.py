@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any
 
 from parsers.guest_conf import GuestConf
@@ -44,7 +45,7 @@ class JobPlace:
         return self.guest, self.target
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Owner:
     """A node that runs jobs, with its local replication state. None means that a value was not read.
 
@@ -71,8 +72,13 @@ class Owner:
     disks: frozenset[str] | None = None
     pool_states: Mapping[str, str] | None = None
 
+    @cached_property
+    def total_duration(self) -> float:
+        """The seconds that the last runs of all its jobs took together."""
+        return sum(state.duration or 0.0 for state in (self.states or {}).values())
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(frozen=True)
 class ReplicationView:
     """Replication according to one node's copy of replication.cfg. All node names are those of hosts.toml.
 
@@ -102,6 +108,27 @@ class ReplicationView:
     nodes: frozenset[str] | None
     listed: frozenset[str]
     is_config_only: bool = False
+
+    @cached_property
+    def jobs_by_id(self) -> Mapping[str, ReplicationJob]:
+        """The jobs by their ID."""
+        return {job.id: job for job in reversed(self.jobs)}
+
+    @cached_property
+    def targets(self) -> frozenset[str]:
+        """The nodes that any job has as its target."""
+        return frozenset(job.target for job in self.jobs)
+
+    @cached_property
+    def _jobs_by_guest(self) -> Mapping[int, Sequence[ReplicationJob]]:
+        jobs = defaultdict(list)
+        for job in self.jobs:
+            jobs[job.guest].append(job)
+        return jobs
+
+    def jobs_of(self, guest: int) -> Sequence[ReplicationJob]:
+        """Return the guest's jobs, including those that are being removed."""
+        return self._jobs_by_guest.get(guest, ())
 
     def node_of(self, guest: int) -> str:
         """Return the guest's node, or an empty string if it is unknown."""

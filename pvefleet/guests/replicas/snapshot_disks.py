@@ -78,7 +78,7 @@ def snapshots_on_all_disks(facts: ClusterFacts, guest: Guest, snapshots: Iterabl
 
 def jobs_of(facts: ClusterFacts, guest: Guest) -> tuple[JobPlace, ...]:
     """Return a guest's replication jobs, except for jobs that are being removed."""
-    jobs = (job for job in replication_view(facts).jobs if job.guest == guest.vmid and not job.remove_job)
+    jobs = (job for job in replication_view(facts).jobs_of(guest.vmid) if not job.remove_job)
     return tuple(JobPlace(job.id, guest.node, job.target) for job in jobs)
 
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import replace
 
-from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.report import GuestState
@@ -50,7 +49,7 @@ def estimate_copy(
         amount = _amount(volume, pool_of(facts, guest.node), pool_of(facts, node))
         if volume.is_replicated:
             # Replication ignores bwlimit.
-            limits.append(1e6 * (_jobs_by_id(facts)[migrating.job].rate or 0))
+            limits.append(1e6 * (replication_view(facts).jobs_by_id[migrating.job].rate or 0))
         else:
             limits.append(_storage_limit(volume.storages, default))
         duration = (amount or 0) / (limits[-1] or ASSUMED_RATE)
@@ -104,8 +103,3 @@ def _limit(option: str | None) -> float | None:
 def _datacenter_option(facts: ClusterFacts) -> str | None:
     options = (node_value(facts, node.name, BANDWIDTH_LIMITS) for node in facts.responding_nodes)
     return next((option for option in options if option is not None), None)
-
-
-@cached_per_facts
-def _jobs_by_id(facts: ClusterFacts) -> Mapping[str, ReplicationJob]:
-    return {job.id: job for job in replication_view(facts).jobs}

@@ -8,7 +8,7 @@ from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.steps import guest_marks
 from pvefleet.guests.steps.guest_state import GuestPromise
 
@@ -19,7 +19,7 @@ def guest_repairs(facts: ClusterFacts, *, promise: GuestPromise) -> Iterator[Nex
     *facts* must hold GUESTS, and GUEST_MARKS for the lock. Each command checks again that no task uses the guest.
     """
     inventory, vmid, label = guest_inventory(facts), promise.vmid, promise.label
-    guest = next((guest for guest in inventory.guests if guest.vmid == vmid), None)
+    guest = guests_by_vmid(facts).get(vmid)
     if guest is None or guest.state is GuestState.UNKNOWN:
         return
     marked = guest_marks.marked_guest(facts, node=guest.node, vmid=vmid)

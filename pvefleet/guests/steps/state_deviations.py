@@ -7,12 +7,13 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import IntEnum
 
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 
 _HA_TYPES = {"qemu": "vm", "lxc": "ct"}
@@ -96,8 +97,13 @@ def deviations(
 
     *open_run* means that a deviation leaves the run open, so that its lease blocks the commands that repair a guest.
     """
-    observer = _Observer(facts, open_run=open_run)
+    observer = _observer(facts, open_run=open_run)
     return tuple(deviation for promise in promises if (deviation := observer.deviation(promise)))
+
+
+@cached_per_facts
+def _observer(facts: ClusterFacts, *, open_run: bool) -> _Observer:
+    return _Observer(facts, open_run=open_run)
 
 
 class _Observer:
@@ -107,7 +113,7 @@ class _Observer:
         self._open_run = open_run
         inventory = guest_inventory(facts)
         self._guest_list_read = inventory.known
-        self._guests = {guest.vmid: guest for guest in inventory.guests}
+        self._guests = guests_by_vmid(facts)
         self._running_on = {vmid: (node,) for vmid, node in inventory.running_unowned} | dict(inventory.running_twice)
         self._ha = build_ha_model(facts)
         self._nodes = {node.name: node for node in facts.nodes}

@@ -17,7 +17,7 @@ from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
 from pvefleet.guests.backup import hold, other_site
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.replicas.coverage import REPLICABLE, is_shared
 from pvefleet.guests.replicas.model import replication_view
@@ -120,7 +120,7 @@ class _Planner:
             raise Refused(f"cannot restore guests: {unread}", hint=suggest(f"{PROGRAM} cluster.check"))
         self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
         self._view, self._held, self.storages = view, held, view.storages
-        self._guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+        self._guests = guests_by_vmid(facts)
         self.placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
         self._placer_of_all = Placer(facts, self.storages, to=options.to, storage=options.storage)
         self._kept, self._named = kept, named_vmids(parse(options.guests))
@@ -251,7 +251,7 @@ class _Planner:
         """Return the guest's node or, without a configuration, the source of its replication job, if any."""
         if vmid in self._guests:
             return self._guests[vmid].node
-        return next((job.source for job in self._view.jobs if job.guest == vmid and job.source), "")
+        return next((job.source for job in self._view.jobs_of(vmid) if job.source), "")
 
     def _obstacles(self, backup: ChosenBackup, vmid: int) -> Iterator[Finding | None]:
         if vmid == backup.vmid:
@@ -308,7 +308,7 @@ class _Planner:
 
     def _with_hold(self, guest: RestoredGuest, backup: ChosenBackup) -> RestoredGuest:
         held, state = self._held.get(guest.vmid), self._ha_state(guest.vmid)
-        jobs = [job for job in self._view.jobs if job.guest == guest.vmid]
+        jobs = self._view.jobs_of(guest.vmid)
         # The operator may have enabled something since the hold was recorded.
         is_active = originals.ha_states(self._facts).get(guest.vmid, "ignored") != "ignored"
         is_active |= any(not job.disabled for job in jobs)
@@ -357,7 +357,7 @@ class _Planner:
         if added := [key for key, _ in guest.unsaved if key not in known]:
             yield f"the backup does not have {listed(added)}, so the restored guest lacks that data"
         if guest.vmid == guest.original:
-            peers = (node for job in self._view.jobs if job.guest == guest.vmid for node in (job.source, job.target))
+            peers = (node for job in self._view.jobs_of(guest.vmid) for node in (job.source, job.target))
             for node in dict.fromkeys((self._home(guest.vmid), *peers)):
                 if node and (unavailable := originals.pool_hiding_volumes(self._facts, backup, node)):
                     yield f"{unavailable.why}, and may have volumes that are newer than the backup"

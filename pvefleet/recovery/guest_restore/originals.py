@@ -213,7 +213,7 @@ def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
         return f"the volume {dataset} exists on {node}"
     if vmid in ha_states(facts):
         return f"an HA resource with the VMID {vmid} exists"
-    if jobs := [job.id for job in replication_view(facts).jobs if job.guest == vmid]:
+    if jobs := [job.id for job in replication_view(facts).jobs_of(vmid)]:
         return f"replication job {jobs[0]} exists"
     return f"guest {vmid} is held after an unfinished restore" if vmid in (hold.held_guests(facts) or ()) else ""
 

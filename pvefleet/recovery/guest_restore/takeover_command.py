@@ -20,7 +20,7 @@ from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.backup import other_site
 from pvefleet.guests.backup.other_site import SiteGuests
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.recovery.guest_restore.choice import ChosenBackup, planning_options
 from pvefleet.recovery.guest_restore.options import RestoreOptions
 from pvefleet.recovery.guest_restore.takeover import mapped_backup, site_link
@@ -116,7 +116,7 @@ def with_sites(
     """
     if options.as_id and not options.source:
         return tuple(backups)
-    guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+    guests = guests_by_vmid(facts)
     by_storage = {table.backups: table for table in options.standby_tables}
     known = SiteGuests(source_guests).by_vmid if source_guests else {}
     configs = {guest.vmid: guest.conf for guest in guest_inventory(source_guests).guests} if source_guests else {}

@@ -17,7 +17,7 @@ from pvefleet.facts.guests.vmid_rules import VmidRules
 from pvefleet.findings.guest_restore import VMID_IN_USE
 from pvefleet.findings.restore_tests import NO_NODE_FOR_TEST, TEMPLATES_NOT_TESTED, TEST_MAY_FILL_STORAGE
 from pvefleet.guests.backup.restore_tests import guest_identity, marker, recorded_tests
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.needs import MIB, Needs
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
@@ -65,7 +65,7 @@ class TrialDecision:
 def decide_tests(facts: ClusterFacts, request: TrialRequest, accepted: Collection[str] = ()) -> TrialDecision:
     """Return the decision. *accepted* risks are ``CODE:SUBJECT``, and remain among the findings."""
     storages, choice = _required_storages(facts, request), request.choice
-    guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+    guests = guests_by_vmid(facts)
     decision = TrialDecision([], [*choice.unusable], {int(finding.subject): finding for finding in choice.unusable})
     templates, test_ids = [], set[int]()
     for backup in choice.backups:

@@ -35,7 +35,7 @@ def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled:
 def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
     """Check that a run of *job* would destroy nothing on its target. *facts* must hold COMPARISON_READS."""
     view, held = replication_view(facts), hold.held_guests(facts)
-    entry = next((candidate for candidate in view.jobs if candidate.id == job), None)
+    entry = view.jobs_by_id.get(job)
     if entry is None or held is None:
         return unmet("the job or the held guests could not be read")
     vmid, source, target = entry.guest, view.node_of(entry.guest), entry.target
