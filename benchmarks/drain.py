@@ -21,6 +21,11 @@ _NODE = "pve02"
 _PARALLEL = 2
 """The number of concurrent migrations from a node, both for pvefleet and for the native commands."""
 _TIMEOUT = 1800.0
+_STOP_OTHER_GUESTS = """\
+for program in qm pct; do
+  "$program" list | awk '/ running / { print $1 }' | xargs -r -n 1 "$program" stop || exit
+done
+"""
 _CREATE_GUESTS = """\
 for id in $(seq "$1" "$2"); do
   zfs create -V 1G "rpool/data/vm-$id-disk-0" || exit
@@ -40,35 +45,38 @@ done | xargs -r -L 1 -P "$parallel" sh -c 'exec qm migrate "$0" "$1" --online 1 
 def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
     """Drain a node with native commands and with pvefleet, and measure the time in which no migration ran."""
     plan.report(f"drain of {_GUESTS} guests")
-    others = [name for name in lab.names if name != _NODE]
+    _run_on(lab, _NODE, _STOP_OTHER_GUESTS)
     _run_on(lab, _NODE, _CREATE_GUESTS, str(_FIRST_VMID), str(_LAST_VMID))
     # The baseline runs through the wrappers too, so that both sides pay for them.
     native.install_wrappers(lab, _NODE, "qm", "pct")
-    native_seconds = _time_migrations(lab, [_NODE], others)
-    _time_migrations(lab, others, [_NODE])
-    began = native.now()
-    drained = _fab(lab, "node.drain")
-    busy = native.seconds(lab, [_NODE], began, native.now())
-    migrated = {entry["guest"] for entry in json.loads(drained.stdout.splitlines()[-1])["guests"]}
-    if not migrated.issuperset(range(_FIRST_VMID, _LAST_VMID + 1)):
-        raise BenchError(f"only {len(migrated)} of {_GUESTS} guests were migrated from {_NODE}")
-    undrained = _fab(lab, "node.undrain")
+    rounds = [_round(lab) for _ in range(plan.rounds)]
+    by_hand, drain, migrations, rest, undrain = map(Sample, zip(*rounds, strict=True))
     rows = (
-        Row(
-            f"`qm migrate`, {_PARALLEL} at a time",
-            Sample((native_seconds,)),
-            "qm migrate ID NODE --online 1 --with-local-disks 1",
-        ),
-        Row("fab node.drain", Sample((drained.seconds,)), f"fab node.drain {_NODE} --yes"),
-        Row("of which: migrations", Sample((busy,)), "qm migrate, pct migrate"),
-        Row("of which: pvefleet and HA", Sample((drained.seconds - busy,)), ""),
-        Row("fab node.undrain", Sample((undrained.seconds,)), f"fab node.undrain {_NODE} --yes"),
+        Row(f"`qm migrate`, {_PARALLEL} at a time", by_hand, "qm migrate ID NODE --online 1 --with-local-disks 1"),
+        Row("fab node.drain", drain, f"fab node.drain {_NODE} --yes"),
+        Row("of which: migrations", migrations, "qm migrate"),
+        Row("of which: pvefleet and HA", rest, ""),
+        Row("fab node.undrain", undrain, f"fab node.undrain {_NODE} --yes"),
     )
     remark = (
         "The lab has no HA resources, but the drain also enables maintenance mode. Stopped guests stay on the node."
     )
     comparison = Comparison(f"drain of {_GUESTS} guests", rows[1].sample, rows[0])
     return Results((Table(f"Drain of {_GUESTS} guests", rows, remark=remark),), (comparison,))
+
+
+def _round(lab: Lab) -> tuple[float, ...]:
+    """Empty the node and refill it, first with native commands and then with pvefleet. Return one value per row."""
+    others = [name for name in lab.names if name != _NODE]
+    native_seconds = _time_migrations(lab, [_NODE], others)
+    _time_migrations(lab, others, [_NODE])
+    began = native.now()
+    drained = _fab(lab, "node.drain")
+    busy = native.seconds(lab, [_NODE], began, native.now())
+    migrated = {entry["guest"] for entry in json.loads(drained.stdout.splitlines()[-1])["guests"]}
+    if migrated != set(range(_FIRST_VMID, _LAST_VMID + 1)):
+        raise BenchError(f"{len(migrated)} instead of {_GUESTS} guests were migrated from {_NODE}")
+    return native_seconds, drained.seconds, busy, drained.seconds - busy, _fab(lab, "node.undrain").seconds
 
 
 def _time_migrations(lab: Lab, sources: list[str], targets: list[str]) -> float:

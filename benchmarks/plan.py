@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-_FULL_SECONDS, _QUICK_SECONDS = 4500.0, 1200.0
+_FULL_SECONDS, _QUICK_SECONDS = 9000.0, 3000.0
 """No further lab or repetition starts after this time."""
 
 
@@ -40,5 +40,5 @@ def thorough(report: Callable[[str], None]) -> Plan:
 
 
 def quick(report: Callable[[str], None]) -> Plan:
-    """Return the settings of a quick run, which detects a regression within minutes."""
+    """Return the settings of a quick run, which has fewer rounds and only the smallest lab."""
     return Plan((3,), 2, 15.0, time.monotonic() + _QUICK_SECONDS, report)

@@ -74,7 +74,7 @@ _LAB_SIZES: Mapping[str, tuple[int, ...]] = {
     "snapshots": (4,),
     "guest-start": (4,),
     "guest-restore": (3,),
-    "agent": (3, 16),
+    "agent": (3, 16, 32),
     "drain": (3,),
     "failover": (3,),
 }

@@ -95,13 +95,10 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
 def _rounds(lab: Lab, name: str, plan: Plan, *, parallel: int) -> tuple[Row, Row]:
     """Take snapshots alternately with parallel native commands and with pvefleet, and return a row for each."""
     native_times, tool_times = list[float](), list[float]()
-    began = time.monotonic()
     for number in range(plan.rounds):
         plan.report(f"snapshot series {name!r}, round {number + 1}")
         native_times.append(_on_all(lab, _PARALLEL_SNAPSHOTS, f"{name}{number}by-hand", str(parallel)))
         tool_times.append(_fab(lab, "snapshot.create", f"{name}{number}", "--yes"))
-        if time.monotonic() - began > plan.share or not plan.budget:
-            break
     return (
         Row(f"`qm snapshot`, {parallel} at a time on every node", Sample(tuple(native_times)), _PARALLEL_SNAPSHOTS),
         Row("fab snapshot.create", Sample(tuple(tool_times)), f"fab snapshot.create {_vmid_range(lab)} NAME --yes"),

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Mapping
+from math import inf
 from pathlib import Path
 
 from benchmarks.commands import BenchError, Command, run, tool
@@ -13,6 +16,9 @@ from benchmarks.report import Comparison, Results, Row, Table, peak_memory
 from benchmarks.sampling import Sample, run_alternately
 from lab.client import Lab
 from lab.errors import LabError
+from pvefleet.facts.advice_needs import IN_FIRST_POLL
+from pvefleet.facts.cluster import script_for_sections
+from pvefleet.status.sections import STATUS_SECTIONS
 
 _PVEFLEET = "fab cluster.status"
 _REPORT_EXIT_CODES = frozenset({0, 4, 5})
@@ -24,42 +30,58 @@ _DEDICATED_CPUS = (
     "competition for the host's cores. Logins, channels and data are real."
 )
 _TIMEOUT = 90.0
+_FACTOR = 3
+"""The comparisons in the summary are short and noisy, so they run this many times more often."""
 
 
 def measure(lab: Lab, directory: Path, plan: Plan) -> Results:
     """Measure `fab cluster.status` and the other tools on one lab."""
     size = len(lab.names)
     plan.report(f"cluster.status on {size} nodes")
-    script = _script()
+    script = status_script()
     other_tools = OtherTools(lab, directory, script)
-    status = _compare_tools(lab, other_tools, plan)
-    rows = [*status.values(), _lower_bound(lab, other_tools)]
+    commands = {_PVEFLEET: _fab(lab, "cluster.status", "--json"), **other_tools.script()}
+    rows = [*_rows(commands, plan.rounds, plan.budget), _lower_bound(lab, other_tools)]
     tables = [
         Table(f"Status of {size} nodes", rows, base=_PVEFLEET, remark=_SAME_SCRIPT),
         _login_table(lab, other_tools, plan),
     ]
-    pvefleet, figures = status[_PVEFLEET].sample, {}
+    pair = {_PVEFLEET: commands[_PVEFLEET], "asyncssh running the same script": commands["asyncssh"]}
+    compared, figures = {}, {}
+    if size == min(plan.sizes):
+        compared[f"`cluster.status` on {size} nodes"] = _rows(pair, plan.rounds * _FACTOR)
+        compared["`cluster.status --replay`"] = _rows(_replay_and_import(lab, directory), plan.rounds * _FACTOR)
     if size == max(plan.sizes):
-        figures[f"cluster.status on {size} nodes: peak memory"] = peak_memory(pvefleet)
+        figures[f"cluster.status on {size} nodes: peak memory"] = peak_memory(rows[0].sample)
+    if size in (min(plan.sizes), max(plan.sizes)):
         label = f"{size} nodes with simulated dedicated CPUs"
         plan.report(f"cluster.status on {label}")
         with replay_script_output(lab, script):
-            dedicated = _compare_tools(lab, other_tools, plan)
-        tables.insert(1, Table(f"Status of {label}", list(dedicated.values()), base=_PVEFLEET, remark=_DEDICATED_CPUS))
+            compared[f"`cluster.status` on {label}"] = dedicated = _rows(pair, plan.rounds * _FACTOR)
+        tables.insert(1, Table(f"Status of {label}", dedicated, base=_PVEFLEET, remark=_DEDICATED_CPUS))
     plan.report(f"logins on {size} nodes")
     figures[f"cluster.status on {size} nodes: logins and commands per node"] = _count_logins(lab)
-    baseline = Row("asyncssh running the same script", status["asyncssh"].sample, "")
-    comparison = Comparison(f"`cluster.status` on {size} nodes", pvefleet, baseline)
-    return Results(tables, (comparison,) if size == min(plan.sizes) else (), figures)
+    return Results(tables, [Comparison(name, own.sample, other) for name, (own, other) in compared.items()], figures)
 
 
-def _script() -> bytes:
-    from pvefleet.facts.cluster import script_for_sections
-    from pvefleet.facts.guests.listing import GUESTS
-    from pvefleet.facts.guests.replication import REPLICATION
-    from pvefleet.facts.pve.ha import HA
+def status_script() -> bytes:
+    """Return the script that `cluster.status` sends to a healthy node."""
+    sections = {section for section in STATUS_SECTIONS if not section.is_deferred}
+    return script_for_sections(*sections, *IN_FIRST_POLL).script.encode()
 
-    return script_for_sections(GUESTS, HA, REPLICATION).script.encode()
+
+def _rows(commands: Mapping[str, Command], rounds: int, budget: float = inf) -> list[Row]:
+    samples = run_alternately(commands, rounds=rounds, budget=budget)
+    return [Row(name, samples[name], command.command_line) for name, command in commands.items()]
+
+
+def _replay_and_import(lab: Lab, directory: Path) -> dict[str, Command]:
+    recording, baseline = str(directory / "recording"), 'python -c "import fabric"'
+    run(_fab(lab, "cluster.status", "--record", recording), seconds=_TIMEOUT)
+    return {
+        _PVEFLEET: _fab(lab, "cluster.status", "--replay", recording),
+        f"`{baseline}`": Command(baseline, [sys.executable, "-c", "import fabric"]),
+    }
 
 
 def _fab(lab: Lab, *arguments: str) -> Command:
@@ -67,13 +89,6 @@ def _fab(lab: Lab, *arguments: str) -> Command:
     return Command(
         f"fab {' '.join(arguments)}", [tool("fab"), *arguments], variables=hosts, ok_exit_codes=_REPORT_EXIT_CODES
     )
-
-
-def _compare_tools(lab: Lab, other_tools: OtherTools, plan: Plan) -> dict[str, Row]:
-    """Return a row for `fab cluster.status` and for each other tool, by name."""
-    commands = {_PVEFLEET: _fab(lab, "cluster.status", "--json"), **other_tools.script()}
-    samples = run_alternately(commands, rounds=plan.rounds, budget=plan.budget)
-    return {name: Row(name, samples[name], command.command_line) for name, command in commands.items()}
 
 
 def _lower_bound(lab: Lab, other_tools: OtherTools) -> Row:

@@ -17,7 +17,7 @@ from invoke import Collection
 from pvefleet.app.parser_hooks import hook_stock_program
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import fleet
-from pvefleet.app.task_list import merged_collection
+from pvefleet.app.task_list import collection_of
 
 # Relative, because pvefleet.api imports this package under another name.
 from . import (
@@ -116,14 +116,10 @@ def parse(_, parser):
 
 
 ns = Collection(
-    merged_collection(cluster, [cluster, cluster_members, cluster_corosync, cluster_qdevice, cluster_certificates]),
-    guest,
-    merged_collection(ha, [ha, ha_rules]),
-    node,
-    replication,
-    run,
-    runbook,
-    snapshot,
+    collection_of(cluster, cluster_members, cluster_corosync, cluster_qdevice, cluster_certificates),
+    collection_of(guest),
+    collection_of(ha, ha_rules),
+    *map(collection_of, (node, replication, run, runbook, snapshot)),
     explain,
     completion,
     alert_rules,

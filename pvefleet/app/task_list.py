@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from inspect import getdoc
@@ -56,9 +55,12 @@ class TaskHelpReport:
     exit_code: ExitCode = ExitCode.OK
 
 
-def merged_collection(main: ModuleType, modules: Sequence[ModuleType]) -> Collection:
-    """Return the tasks of *modules*, in that order, as one collection with the name and description of *main*."""
-    tasks = [value for module in modules for value in vars(module).values() if isinstance(value, Task)]
+def collection_of(main: ModuleType, *others: ModuleType) -> Collection:
+    """Return the tasks of the modules, in order, as one collection with the name and description of *main*.
+
+    Invoke's own conversion of a module makes a deep copy of every task, which delays each command.
+    """
+    tasks = [value for module in (main, *others) for value in vars(module).values() if isinstance(value, Task)]
     collection = Collection(main.__name__.rpartition(".")[2], *tasks)
     collection.__doc__ = main.__doc__
     return collection
