@@ -15,7 +15,7 @@ from pvefleet.agent.alerts.outbox import Delivery, Outbox
 from pvefleet.agent.alerts.settings import AlertSettings, load_settings
 from pvefleet.agent.alerts.shared_state import Message, read_shared_state, share_metrics, write_shared_state
 from pvefleet.agent.alerts.snapshot import is_cluster_readable, side_of, take_snapshot
-from pvefleet.agent.black_box_content import unreached_before, writing_order
+from pvefleet.agent.black_box_content import absent_nodes_ahead, writing_order
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
 from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import pvefleet_step
@@ -133,7 +133,7 @@ def _schedules(check: _Check, names: Sequence[str], next_check: float) -> Mappin
     age = check.fleet.environment.monotonic() - check.began
     schedules = {}
     for name, turn in turns.items():
-        ahead = [peer.nodeid for peer in peers if turns[peer.name] < turn] + unreached_before(check.facts, name)
+        ahead = [peer.nodeid for peer in peers if turns[peer.name] < turn] + absent_nodes_ahead(check.facts)
         fields = (ceil(next_check + _JITTER), turn, *ahead)
         schedules[name] = {"schedule": " ".join(map(str, fields)) + "\n", "check_age": age}
     return schedules

@@ -49,11 +49,11 @@ def writing_order(nodes: Sequence[str], writer: str) -> dict[str, int]:
     return {name: (index - first) % len(nodes) for index, name in enumerate(nodes)}
 
 
-def unreached_before(facts: ClusterFacts, name: str) -> list[int]:
-    """Return the IDs below that of *name* whose nodes did not respond. These nodes go first when they return."""
-    responding = {node.name for node in facts.responding_nodes}
-    earlier = takewhile(lambda peer: peer.name != name, membership(facts).peers)
-    return [peer.nodeid for peer in earlier if peer.name not in responding]
+def absent_nodes_ahead(facts: ClusterFacts) -> list[int]:
+    """Return the node IDs below that of every node that responded or is a member. They go first when they return."""
+    members = membership(facts)
+    absent = takewhile(lambda peer: not (facts.responding_node(peer.name) or members.seen_by(peer.name)), members.peers)
+    return [peer.nodeid for peer in absent]
 
 
 def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:

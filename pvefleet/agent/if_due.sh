@@ -24,9 +24,10 @@ find_due() {
   # After a site-wide boot, the turns of all nodes would be overdue at once.
   [ "$due" -ge "$started" ] || due=$started
 }
+members() { timeout -k 1 3 corosync-quorumtool -l 2>/dev/null | awk '$1 ~ /^[1-9][0-9]*$/ { print $1 }'; }
 wait_for_members() {
   # Add one turn for each of the node IDs in $1 that is a corosync member.
-  for member in $(timeout -k 1 3 corosync-quorumtool -l 2>/dev/null | awk '{ print $1 }'); do
+  for member in $(members); do
     case " $1 " in *" $member "*) turn=$((turn + 1)) ;; esac
   done
 }
@@ -65,6 +66,11 @@ turn=0
 # shellcheck disable=SC2094 # The variable has the name of the file.
 [ ! -s turn ] || read -r turn <turn
 case $turn in '' | *[!0-9]*) turn=0 ;; esac
+if [ first-run -nt begun ]; then
+  # The turn is from before the boot. Do not wait for more nodes than have returned.
+  online=$(members | wc -l)
+  turn=$((online > 0 && online <= turn ? online - 1 : turn))
+fi
 if [ -e "$ALERT_SETTINGS" ]; then
   alert_if_due &
   trap wait EXIT
@@ -74,7 +80,7 @@ if [ /etc/corosync/corosync.conf -nt "$KEYS" ] && test_conf /etc/corosync/corosy
   only_members <"$KEYS" >"$KEYS.due" && sync "$KEYS.due" && mv "$KEYS.due" "$KEYS"
 fi
 find_due 285
-# Each side of a partition has its own turns. When the sides merge, the lower node IDs go first.
+# Each side of a partition has its own turns. When the sides merge, the side with the lowest node ID goes first.
 if [ -n "$changed" ] && [ -s unreached ] && read -r ahead <unreached; then wait_for_members "$ahead"; fi
 [ "$now" -ge $((due + 30 * turn)) ] || [ "$now" -lt "$last" ] || exit 0
 touch begun || exit

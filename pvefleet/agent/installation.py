@@ -144,7 +144,7 @@ sync {_KEYS}.new
 for file in {_KEYS} {_ALL}; do mv -T "$file.new" "$file"; done
 # node.install makes the first recording. Until then, the turn keeps the timers from reading the cluster all at once.
 touch {FOLDER}/begun
-[ -s {FOLDER}/turn ] || echo "$turn" >{FOLDER}/turn
+[ -s {FOLDER}/turn ] || echo "$turn" >{FOLDER}/turn || true
 rm -f {FOLDER}/first-run
 systemctl daemon-reload
 systemctl enable --quiet --now {UNIT}.timer

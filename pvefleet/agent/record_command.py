@@ -53,10 +53,10 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
         _contacts(fleet, facts),
     )
     turns = black_box_content.writing_order(keepers, fleet.origin_node)
+    unreached = " ".join(map(str, black_box_content.absent_nodes_ahead(facts)))
     argv = ("python3", "-ISB", "-c", python_program(black_box_on_node.__name__, _CALL), FOLDER)
 
     def hand_over(node: Node) -> AgentRow:
-        unreached = " ".join(map(str, black_box_content.unreached_before(facts, node.name)))
         files = {**shared_files, "turn": f"{turns[node.name]}\n", "unreached": f"{unreached}\n" if unreached else ""}
         # Keep the start time that the local timer recorded, so that a later membership change is still recorded.
         files |= {} if node.name == fleet.origin_node else {"begun": ""}

@@ -146,8 +146,9 @@ class Scheduler:
         waiting, final = [lane for lane in lanes if not lane.final], [lane for lane in lanes if lane.final]
         playing, stops = list[_RunningLane](), list[Stopped]()
         while True:
-            for player in [player for player in playing if player.effect is None]:
-                playing.remove(player)
+            ended = [player for player in playing if player.effect is None]
+            playing = [player for player in playing if player.effect is not None]
+            for player in ended:
                 if player.stopped is not None:
                     stops.append(player.stopped)
                     self._stopping |= stops_all or player.stopped.phase is Phase.PAUSED
@@ -241,10 +242,12 @@ class Scheduler:
         # The nodes that act write the buffered entries together with the intent, in the script that runs the commands.
         active = {batch[0] for execution in executions for batch in execution.next_batches}
         # The other nodes need the intent of a revertible step, because its effect may outlive the acting node.
-        shared = [execution.intent for execution in executions if execution.step.undo or execution.step.restored_by]
-        self._unwritten += shared
+        local_only: list[Entry] = []
+        for execution in executions:
+            is_revertible = execution.step.undo or execution.step.restored_by
+            (self._unwritten if is_revertible else local_only).append(execution.intent)
         self._flush_journal(exclude=active)
-        self._write_locally([execution.intent for execution in executions if execution.intent not in shared])
+        self._write_locally(local_only)
         self.poller.invalidate()
         self._pace.record_action(self.context.time.monotonic(), running_tasks=queued_tasks.parallel_task_count(steps))
         missed = step_execution.execute_steps(

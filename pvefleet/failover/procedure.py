@@ -157,8 +157,8 @@ class Failover(Procedure[Premise]):
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return which guests run afterwards, which stay down, and the worst-case data loss."""
-        going = premise.going
-        staying = (guest for guest in guest_inventory(facts).guests if guest.vmid in premise.staying)
+        going, not_moved = premise.going, set(premise.staying)
+        staying = (guest for guest in guest_inventory(facts).guests if guest.vmid in not_moved)
         return (
             *impact_line("started on another node", (guest for guest in going if guest.start)),
             *impact_line("moved but not started", (guest for guest in going if not guest.start)),

@@ -118,7 +118,7 @@ def _converter(parameter: Parameter, values: Mapping[str, Any]) -> Callable[[str
     """Return a function that converts a text to a value of the parameter's kind, or to None if the text is invalid."""
 
     @cache
-    def by_text() -> Mapping[str, Any]:
+    def by_text() -> dict[str, Any]:
         if parameter.kind is ParameterKind.RESTORABLE_GUEST:
             return {guest.id: guest for guest in reversed((*values["guests"], *values["deleted_guests"]))}
         return {str(candidate): candidate for candidate in reversed(list(values[_VALUE_LISTS[parameter.kind]]))}
@@ -132,7 +132,7 @@ def _converter(parameter: Parameter, values: Mapping[str, Any]) -> Callable[[str
             return int(text) if text.isascii() and text.isdecimal() else None
         if text in by_text():
             return by_text()[text]
-        nodes = (candidate for candidate in by_text().values() if isinstance(candidate, NodeValue))
+        nodes = (candidate for candidate in reversed(by_text().values()) if isinstance(candidate, NodeValue))
         return next((node for node in nodes if same_host(text, node.pve)), None)
 
     return convert

@@ -25,16 +25,14 @@ def write_file(file: Path, text: str = "", *, ago: float = 0) -> None:
 
 def set_first_run(root: Path, *, ago: int, boot_id: str = "") -> None:
     boot_id = boot_id or Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    write_file(root / "lib/pvefleet/agent/first-run", f"{int(time.time()) - ago} {boot_id}\n")
+    write_file(root / "lib/pvefleet/agent/first-run", f"{int(time.time()) - ago} {boot_id}\n", ago=ago)
 
 
-def run_timer_script(root: Path, program: str = "") -> list[str]:
-    """Run the script on a node whose corosync members are 2 and 3. Return the arguments of each start of pvefleet."""
+def run_timer_script(root: Path, program: str = "", members: range = range(2, 4)) -> list[str]:
+    """Run the script on a node with these corosync members. Return the arguments of each start of pvefleet."""
     write_file(root / "bin/pvefleet", f'#!/bin/sh\n{program}\necho "$*" >>{root}/calls\n')
-    write_file(
-        root / "bin/corosync-quorumtool",
-        "#!/bin/sh\necho '    Nodeid Votes Name\n  2  1 pve02\n  3  1 pve03 (local)'\n",
-    )
+    rows = "".join(f"\n  {nodeid}  1 pve{nodeid:02}" for nodeid in members)
+    write_file(root / "bin/corosync-quorumtool", f"#!/bin/sh\necho '    Nodeid Votes Name{rows}'\n")
     write_file(root / "calls")
     (root / "lib/pvefleet/agent").mkdir(parents=True, exist_ok=True)
     text = if_due_script("pvefleet", "keys").replace("/var/lib", f"{root}/lib").replace("/etc", str(root))
@@ -95,7 +93,16 @@ def test_agents_take_turns_after_a_site_wide_boot(node: Path, turn: int, seconds
     write_file(node / "lib/corosync/ringid_3", ago=seconds_since_boot)
     set_first_run(node, ago=seconds_since_boot or 86400, boot_id="" if seconds_since_boot else "earlier")
 
-    assert sorted(run_timer_script(node)) == calls
+    assert sorted(run_timer_script(node, members=range(1, 33))) == calls
+
+
+@pytest.mark.parametrize(("members", "calls"), [(range(32, 33), 2), (range(0), 0)], ids=["alone", "no corosync yet"])
+def test_agent_does_not_wait_after_a_boot_if_it_is_the_only_member(node: Path, members: range, calls: int) -> None:
+    write_file(node / "lib/pvefleet/agent/turn", "31\n")
+    write_file(node / "lib/pvefleet/agent/begun", ago=7200)
+    set_first_run(node, ago=0)
+
+    assert len(run_timer_script(node, members=members)) == calls
 
 
 @pytest.mark.parametrize(("unreached", "is_due"), [("", True), ("1\n", True), ("1 2\n", False)])

@@ -121,6 +121,7 @@ def test_agent_timer_runs_node_record_after_five_minutes_or_a_membership_change_
     """The times are ages in seconds. In the last case, the clock was set back."""
     (box / "turn").write_text(f"{turn}\n")
     (box / "first-run").write_text("0 " + Path("/proc/sys/kernel/random/boot_id").read_text())
+    os.utime(box / "first-run", (0, 0))
     for name, ago in (("begun", written), ("ringid_1", formed)):
         if ago is not None:
             (box / name).touch()

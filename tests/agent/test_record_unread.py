@@ -68,10 +68,10 @@ def test_black_box_gets_no_new_summary_of_a_node_whose_replication_state_query_t
     ]
 
 
-def test_each_node_lets_only_the_unreached_nodes_with_a_lower_id_go_first() -> None:
+@pytest.mark.parametrize(("dead", "ahead"), [("pve02 pve04", []), ("pve01 pve03", [1]), ("pve01 pve02", [1, 2])])
+def test_only_the_side_without_the_lowest_node_id_waits_for_returning_nodes(dead: str, ahead: list[int]) -> None:
     world = World(5)
-    world.kill("pve02")
-    world.kill("pve04")
-    facts = world.facts()
+    for name in dead.split():
+        world.kill(name)
 
-    assert [black_box_content.unreached_before(facts, f"pve0{number}") for number in (1, 3, 5)] == [[], [2], [2, 4]]
+    assert black_box_content.absent_nodes_ahead(world.facts()) == ahead

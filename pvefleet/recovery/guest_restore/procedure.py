@@ -124,7 +124,8 @@ class RestoreGuests(Procedure[Premise]):
         decision = self._decide(facts)
         vmids = [self.options.as_id or backup.vmid for backup in self.choice.backups]
         yield from timeout_findings(facts, vmids, decision.guests)
-        yield from (finding for finding in decision.findings if finding not in self.choice.remarks)
+        remarks = set(self.choice.remarks)
+        yield from (finding for finding in decision.findings if finding not in remarks)
         places = (place for guest in decision.guests for place in steps.volume_places(guest))
         yield from stale_import_findings(facts, places)
 
