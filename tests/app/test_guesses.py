@@ -102,7 +102,9 @@ def test_request_without_a_command_gets_no_similar_change(typed: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("verb", ["shwo", "stats", "lst", "show-link", "list-group", "link list", "cert show"])
+@pytest.mark.parametrize(
+    "verb", ["shwo", "stats", "lst", "updates", "reboots", "show-link", "list-group", "link list", "cert show"]
+)
 def test_request_for_a_report_is_never_answered_with_a_change(verb: str) -> None:
     hints = [unknown_command_error([noun, *verb.split()], ns).hint for noun in (*REPORTS, *NOUNS)]
 

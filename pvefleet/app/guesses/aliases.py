@@ -50,6 +50,7 @@ _ALIASES = {
     "logs": "cluster.logs",
     "cluster.health": "cluster.check",
     "cluster.quorum": "cluster.status",
+    "cluster.totem": "cluster.corosync",
     "guest.config": "snapshot.config",
     "guest.snapshots": "snapshot.list",
     "node.logs": "cluster.logs",

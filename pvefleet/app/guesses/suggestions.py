@@ -64,10 +64,11 @@ def similar_commands(words: Sequence[str], tasks: Collection) -> list[str]:
     if noun and not second:
         return [noun if noun in tasks.collections else REPORTS[noun]]
     verb = second if noun else first
+    is_plural = verb not in verbs and verb.removesuffix("s") in verbs  # `node updates` asks for a list.
     if verb not in verbs:
         with_swapped_letters = (known for known in verbs if sorted(known) == sorted(verb))
         verb = _closest(verb, with_swapped_letters) or _closest(verb, LOOKING_VERBS) or verb
-    only_looks = not {*verb.split("-"), second, third}.isdisjoint(LOOKING_VERBS)
+    only_looks = is_plural or not {*verb.split("-"), second, third}.isdisjoint(LOOKING_VERBS)
     for names in _with_noun(noun, verb, third, tasks) if noun else _without_noun(verb, tasks):
         if found := {name for name in names if (is_report(name, tasks) if only_looks else name in tasks.task_names)}:
             return sorted(found)
