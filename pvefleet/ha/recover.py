@@ -26,6 +26,7 @@ from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
 from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.steps import guest_state, pending_imports
+from pvefleet.guests.steps.diagnosis import start_diagnosis
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import crm_commands, impact, rule_steps
 from pvefleet.ha.forced_stop import shutdown_warning
@@ -262,6 +263,7 @@ def _start_step(premise: Premise, current: HaSettings | None) -> Step:
         data_checks=(partial(_has_no_other_settings, sid=premise.sid, wanted=started),) if current is None else (),
         done=(*step.done, partial(_has_start_begun, sid=premise.sid)),
         settled=(partial(_start_attempt_over, sid=premise.sid),),
+        diagnosis=start_diagnosis((premise.vmid,)),
         timeout=_START_TIMEOUT,
         undo=None,
     )

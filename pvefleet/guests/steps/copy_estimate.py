@@ -1,4 +1,4 @@
-"""Estimate how much data a migration copies, and how long that takes."""
+"""Estimate how much data a migration or a restore copies, and how long that takes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from pvefleet.guests.replicas.unreplicated import Pool, pool_of
 from pvefleet.guests.steps.downtime import ASSUMED_RATE, LONG_SECONDS, CopyEstimate
 from pvefleet.guests.steps.guest_state import GuestPromise
 
-_LIMIT = re.compile(r"\b(migration|default)=(\d+(?:\.\d+)?)")
+_LIMIT = re.compile(r"\b(migration|restore|default)=(\d+(?:\.\d+)?)")
 _MAX_UNCOUNTED_SECONDS = 3600
 """Only the writes after the newest snapshot are known. If a replica is this much older, its lag is unknown."""
 
@@ -73,6 +73,18 @@ def estimate_promised(
     return {guest.vmid: estimate_copy(facts, guest, nodes[guest.vmid], live=live) for guest in moving}
 
 
+def estimate_restore(facts: ClusterFacts, amount: int, storages: Iterable[str], *, is_file: bool) -> CopyEstimate:
+    """Estimate the restore of a backup of *amount* bytes, which reads or writes *storages*.
+
+    A file is compressed, so its estimate is a lower bound. Proxmox Backup Server has its own limits instead of bwlimit.
+    """
+    datacenter, known = _datacenter_option(facts), replication_view(facts).storages or {}
+    limited = (known[name] for name in storages if is_file and name in known)
+    limit = _storage_limit(limited, _limit(datacenter, "restore"), "restore")
+    seconds = amount / (limit or ASSUMED_RATE)
+    return CopyEstimate(amount, 0, seconds, seconds, limit, is_file, is_limit_unread=is_file and datacenter is None)
+
+
 def _amount(volume: CopiedVolume, source: Pool | None, target: Pool | None) -> int | None:
     """Return the bytes to copy, or None if that is unknown. Only ``zfs send`` does not read unused blocks."""
     dataset = source.datasets.get(volume.dataset) if source else None
@@ -87,16 +99,17 @@ def _amount(volume: CopiedVolume, source: Pool | None, target: Pool | None) -> i
     return max(dataset.referenced, dataset.used - dataset.reservation)
 
 
-def _storage_limit(storages: Iterable[Storage], default: float | None) -> float:
+def _storage_limit(storages: Iterable[Storage], default: float | None, operation: str = "migration") -> float:
     """Return the lowest limit of *storages*, or 0. A storage's own limit replaces the datacenter's, even if higher."""
-    own = (_limit(storage.get("bwlimit")) for storage in storages)
+    own = (_limit(storage.get("bwlimit"), operation) for storage in storages)
     return min(filter(None, (default if limit is None else limit for limit in own)), default=0.0)
 
 
-def _limit(option: str | None) -> float | None:
-    """Return the bytes per second that a ``bwlimit`` option allows a migration. 0 is unlimited, and None is not set."""
+def _limit(option: str | None, operation: str = "migration") -> float | None:
+    """Return the bytes per second that ``bwlimit`` allows the operation. 0 is unlimited, and None is not set."""
     limits = dict(_LIMIT.findall(option or ""))
-    return 1024 * float(limits.get("migration") or limits["default"]) if limits else None
+    limit = limits.get(operation) or limits.get("default")
+    return 1024 * float(limit) if limit else None
 
 
 @cached_per_facts

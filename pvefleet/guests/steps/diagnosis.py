@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from itertools import islice
 
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, remark
 from pvefleet.engine.procedure import Diagnosis
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -45,6 +46,21 @@ def migration_diagnosis(
     """Return the diagnosis of a migration."""
     obstacles = partial(prerequisites.migration_obstacles, target=target, storage_map=storage_map, live=live)
     return guest_diagnosis(vmids, obstacles, _TRANSFER_READS)
+
+
+def placement_diagnosis(nodes: Mapping[int, str], running: Collection[int]) -> Diagnosis:
+    """Return the diagnosis of guests that HA has not moved to their *nodes*, or that are not *running*.
+
+    An empty node name means that any node will do.
+    """
+
+    def obstacles(facts: ClusterFacts, guest: Guest) -> Iterable[Obstacle]:
+        if guest.ha_managed and not guest.owner_down and nodes[guest.vmid] not in ("", guest.node):
+            return prerequisites.migration_obstacles(facts, guest, nodes[guest.vmid])
+        has_not_started = guest.vmid in running and guest.state is GuestState.STOPPED
+        return prerequisites.failed_start_obstacles(facts, guest) if has_not_started else ()
+
+    return guest_diagnosis(nodes, obstacles, _TRANSFER_READS)
 
 
 def evacuation_diagnosis(node: str) -> Diagnosis:

@@ -13,13 +13,14 @@ from functools import partial
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.formatting import count, listed
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.procedure import Diagnosis, Step
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.inventory import Guest
+from pvefleet.guests.steps.diagnosis import placement_diagnosis
 from pvefleet.guests.steps.state_deviations import Deviation, GuestPromise, Outlook, deviations
 
 __all__ = ["GuestPromise"]
@@ -64,8 +65,15 @@ def verification_step(
         trust_journal=True,
         atomic=True,
         verifies=True,
+        diagnosis=promise_diagnosis(promises),
     )
     return (step,)
+
+
+def promise_diagnosis(promises: Sequence[GuestPromise]) -> Diagnosis:
+    """Return the diagnosis of the guests that are not in their promised state."""
+    running = {promise.vmid for promise in promises if promise.running}
+    return placement_diagnosis({promise.vmid: promise.node for promise in promises}, running)
 
 
 def with_verification(step: Step, promises: Sequence[GuestPromise]) -> Step:

@@ -12,7 +12,7 @@ from pvefleet.core.advice import NextStep
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import off_statement
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import listed, named, span
+from pvefleet.core.formatting import listed, named, size, span
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
@@ -20,6 +20,7 @@ from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
@@ -38,6 +39,8 @@ from pvefleet.guests.backup import hold
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.steps import gates
+from pvefleet.guests.steps.copy_estimate import estimate_restore
+from pvefleet.guests.steps.downtime import LONG_SECONDS
 from pvefleet.guests.steps.pending_imports import stale_import_findings
 from pvefleet.recovery.guest_restore import notes, steps
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
@@ -51,7 +54,7 @@ _READS = (
     EVIDENCE_READS
     | hold.READS
     | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS}
-    | {VMID_RULES, TAKEOVERS}
+    | {VMID_RULES, TAKEOVERS, BANDWIDTH_LIMITS}
 )
 _SOURCES = ("zfs.datasets", "zfs.snapshots")
 
@@ -165,6 +168,7 @@ class RestoreGuests(Procedure[Premise]):
                 f"reset to the state of {age} ago, without snapshots: {gates.format_vmids(replaced)}; "
                 "old configurations and disks are kept"
             )
+        lines += self._copy_impact(premise, facts)
         lines.append(f"started afterwards: {gates.format_vmids(started) if started else 'no guest'}")
         if held := [guest.vmid for guest in premise.guests if guest.stays_held]:
             lines[-1] += f"; held, without onboot or HA: {gates.format_vmids(held)}"
@@ -175,6 +179,18 @@ class RestoreGuests(Procedure[Premise]):
         if premise.blocked:
             lines.append(f"not restored: {gates.format_vmids([vmid for vmid, _ in premise.blocked])}")
         return (*lines, *unknown_rules_notes(facts))
+
+    def _copy_impact(self, premise: Premise, facts: ClusterFacts) -> Iterator[str]:
+        """Yield the total size of the backups, and the time of the longest restore unless that is short."""
+        backups, copies = self._backups, {}
+        for guest in (guest for guest in premise.guests if not guest.is_restored):
+            backup = backups[guest.original]
+            storages = (backup.volid.partition(":")[0], *(storage for storage, _ in guest.targets))
+            copies[guest.label] = estimate_restore(facts, backup.size, storages, is_file=backup.is_file)
+        if total := sum(copy.disks for copy in copies.values()):
+            label, longest = max(copies.items(), key=lambda item: item[1].seconds)
+            time = f"; {label} takes {longest.describe_time(longest.seconds)}"
+            yield f"to restore: {size(total)} of backups{time if longest.seconds >= LONG_SECONDS else ''}"
 
     def run_details(self, outcome: Outcome[Premise]) -> Details:
         backups, restored = self._backups, outcome.premise.guests if outcome.done else ()

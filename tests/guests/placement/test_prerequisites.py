@@ -125,6 +125,21 @@ def test_a_failed_start_names_a_cause_that_arose_after_the_plan(world, stage, ru
     assert report.next_command == f"{PROGRAM} run.resume {report.id} --yes"
 
 
+@pytest.mark.slow
+def test_a_failed_return_of_an_ha_guest_names_the_login(world, stage, run) -> None:
+    def damage_keys(_call) -> None:
+        world.obstacles["migrate", 103] = "migration aborted"
+        world.login_errors.update({(source, "pve02"): DAMAGED_KEY for source in ("pve01", "pve03")})
+
+    run("node.drain pve02")
+    stage.before("node-maintenance disable", damage_keys)
+
+    report = run("node.undrain pve02")
+
+    assert report.advice[0].text.startswith("VM 103: "), report.advice
+    assert report.advice[0].text.endswith("is damaged")
+
+
 def test_a_failure_without_a_known_cause_shows_the_last_lines_of_the_output(stage, run) -> None:
     stage.fail("qm migrate", "the real reason\ncommand 'ssh' failed: exit code 255")
 
