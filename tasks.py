@@ -39,7 +39,7 @@ def docs(_):
 def bench(_, only="", quick=False):
     """Run the benchmarks.
 
-    A full run takes about an hour and is saved in benchmarks/results.md.
+    A full run takes hours and is saved in benchmarks/results.md.
     """
     from benchmarks.commands import BenchError
     from benchmarks.run import main

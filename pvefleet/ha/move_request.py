@@ -228,7 +228,7 @@ def _sids_by_vmid(facts: ClusterFacts) -> Mapping[str, str]:
 
 
 @cached_per_facts
-def _vmids_by_name(facts: ClusterFacts) -> Mapping[str | None, Sequence[str]]:
+def _vmids_by_name(facts: ClusterFacts) -> Mapping[str, Sequence[str]]:
     vmids = defaultdict(list)
     for node in facts.responding_nodes:
         if node.guests_here and (guests := node.guests_here.value):

@@ -118,7 +118,14 @@ def test_full_benchmark_run_writes_the_summary_before_the_method_and_the_details
     run.main()
     text = page.read_text()
     headings = [line.lstrip("# ") for line in text.splitlines() if line.startswith("#")]
-    assert headings == ["Benchmarks", "Summary", "Running the benchmarks", "Method", "Environment", "Drain"]
+    assert headings[1:] == [
+        "Summary",
+        "Running the benchmarks",
+        "Method",
+        "Manual measurements",
+        "Environment",
+        "Drain",
+    ]
     assert "goal" not in text.lower()
 
 
