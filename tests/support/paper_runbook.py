@@ -124,8 +124,18 @@ def wait_for_checks(lab: Lab, checks: Sequence[str], seconds: float) -> None:
     deadline = time.monotonic() + seconds
     for line in checks:
         while not _try_check(lab, line):
-            assert time.monotonic() < deadline, f"still failing: {line}"
+            assert time.monotonic() < deadline, f"still failing: {line}\n{_evidence(lab, line)}"
             time.sleep(2)
+
+
+def _evidence(lab: Lab, line: str) -> str:
+    """Return the output of a check and the end of its node's journal, which is lost when the lab stops."""
+    node, command, _ = _CHECK.fullmatch(line).groups()
+    try:
+        _, out, err = lab.exec(node, ["bash", "-c", f"({command}); journalctl -n 60"], timeout=STEP_TIMEOUT_SECONDS)
+    except LabError as error:
+        return str(error)
+    return (out + err).decode(errors="replace")
 
 
 def _try_check(lab: Lab, line: str) -> bool:
