@@ -8,7 +8,9 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
+from importlib import import_module
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
@@ -40,6 +42,14 @@ from tests.support.standby import SiteWorld, with_other_cluster
 _NATIVE = re.compile(r"on (\w+): (.*)")
 
 
+@cache
+def _import_commands() -> None:
+    """Import the users of run_context_for first. A module that is imported during a patch would keep the patch."""
+    root = Path(change.__file__).parents[2]
+    for file in sorted(path for path in root.glob("pvefleet/**/*.py") if b"run_context_for" in path.read_bytes()):
+        import_module(".".join(file.relative_to(root).with_suffix("").parts))
+
+
 def _commands(advice: Fix) -> list[str]:
     """Return the advised commands, except the listing of volumes, which only informs the operator."""
     steps = (step for step in advice if step.command and not step.command.startswith("pvesm list "))
@@ -68,6 +78,7 @@ class StageOperator:
     _plan: PlanReport | None = None
 
     def __post_init__(self) -> None:
+        _import_commands()
         self.fleet = fleet_for_stage(self.stage, self.stage.root / "state")
         if isinstance(self.stage.world, SiteWorld):
             self.fleet = with_other_cluster(self.fleet, self.stage.world)
