@@ -127,7 +127,7 @@ class ReplicationView:
         return jobs
 
     def jobs_of(self, guest: int) -> Sequence[ReplicationJob]:
-        """Return the guest's jobs, including those that are being removed."""
+        """Return the guest's jobs, including the jobs marked for removal."""
         return self._jobs_by_guest.get(guest, ())
 
     def node_of(self, guest: int) -> str:
