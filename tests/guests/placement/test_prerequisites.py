@@ -125,19 +125,40 @@ def test_a_failed_start_names_a_cause_that_arose_after_the_plan(world, stage, ru
     assert report.next_command == f"{PROGRAM} run.resume {report.id} --yes"
 
 
-@pytest.mark.slow
-def test_a_failed_return_of_an_ha_guest_names_the_login(world, stage, run) -> None:
+@pytest.mark.parametrize("moved_by_hand", [False, True])
+def test_a_failed_return_of_an_ha_guest_names_the_login(world, stage, run, *, moved_by_hand: bool) -> None:
     def damage_keys(_call) -> None:
         world.obstacles["migrate", 103] = "migration aborted"
         world.login_errors.update({(source, "pve02"): DAMAGED_KEY for source in ("pve01", "pve03")})
 
     run("node.drain pve02")
-    stage.before("node-maintenance disable", damage_keys)
+    stage.before("node-maintenance disable", damage_keys, times=1)
 
     report = run("node.undrain pve02")
 
     assert report.advice[0].text.startswith("VM 103: "), report.advice
     assert report.advice[0].text.endswith("is damaged")
+
+    world.login_errors.clear()
+    world.obstacles.clear()
+    if moved_by_hand:
+        stage.run("pve01", "ha-manager migrate vm:103 pve02")
+        stage.advance_time(120)
+    assert run(report.next_command.removeprefix(PROGRAM)).exit_code == 0
+    assert world.nodes_running(103) == ["pve02"]
+
+
+def test_a_failed_start_in_ha_recover_names_the_missing_disk(world, stage, run) -> None:
+    def lose_disk(_call) -> None:
+        world.pools.volumes["pve02"]["rpool/data/renamed"] = world.pools.volumes["pve02"].pop(DISK)
+
+    world.add("vm:120", "pve02", state="error", running=False, exists=False)
+    stage.before("--state started", lose_disk, times=1)
+
+    report = run("ha.recover 120 --way restart")
+
+    assert report.state is not RunState.DONE
+    assert "vm-120-disk-0" in report.advice[0].text, report.advice
 
 
 def test_a_failure_without_a_known_cause_shows_the_last_lines_of_the_output(stage, run) -> None:

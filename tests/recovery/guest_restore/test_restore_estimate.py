@@ -23,3 +23,11 @@ def test_restore_plan_states_the_size_and_a_long_duration(bwlimit: str, time: st
     world.override("bandwidth-limits", (0, bwlimit, ""))
 
     assert f"to restore: 3.0 GiB of backups{time}" in plan(world, "100,101").report.impact
+
+
+def test_restore_plan_says_that_the_bandwidth_limit_was_not_read() -> None:
+    world = make_empty_world()
+    world.backup(100, size=20 * GIB)
+    world.override("bandwidth-limits", (124, "", ""))
+
+    assert any(line.endswith("1 Gbit/s (bwlimit could not be read)") for line in plan(world, "100").report.impact)
