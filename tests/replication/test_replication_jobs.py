@@ -142,7 +142,15 @@ def test_replication_create_is_refused_without_quorum(stage: Stage) -> None:
     stage.world.kill("pve02")
     stage.world.kill("pve03")
 
-    assert plan(stage, CREATE).refusals == ("replication.cfg could not be read on any quorate node",)
+    assert plan(stage, CREATE).refusals == (
+        "replication.cfg could not be read on any quorate node: no reachable node has quorum",
+    )
+
+
+def test_a_refusal_for_unknown_quorum_names_the_timeout(stage: Stage) -> None:
+    stage.world.override("quorum", (124, "", ""))
+
+    assert plan(stage, CREATE).refusals[-1].endswith("timed out")
 
 
 def process_killed_after_job_creation(stage: Stage) -> Process:

@@ -53,8 +53,19 @@ def require_quorate_view(facts: ClusterFacts) -> ReplicationView:
     """Return :func:`quorate_view`. Raise Refused if no quorate node was read."""
     view = quorate_view(facts)
     if view is None:
-        raise Refused(_NOT_READ)
+        raise Refused(f"{_NOT_READ}: {_why_not_read(facts)}")
     return view
+
+
+def _why_not_read(facts: ClusterFacts) -> str:
+    for node in sorted(facts.responding_nodes, key=lambda node: not node.is_known_quorate):
+        if (
+            problem := node.quorum.problem
+            or node.pmxcfs.problem
+            or (node.replication and node.replication.jobs.problem)
+        ):
+            return f"on {node.name}, {problem.message}"
+    return "no reachable node has quorum"
 
 
 def require_job(view: ReplicationView, job: str) -> ReplicationJob:
