@@ -28,6 +28,7 @@ from pvefleet.guests.placement.replica_space import usage_lines
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.replicas import jobs as replication_jobs
 from pvefleet.guests.replicas import last_copy
+from pvefleet.guests.steps.copy_estimate import longest_replication
 from pvefleet.replication.declared_jobs import Declaration, JobChange, diff_declared_jobs
 from pvefleet.replication.delete import job_removal_findings, unreplicated_data_lines
 from pvefleet.replication.job_schedule import schedule_findings
@@ -84,7 +85,9 @@ class ApplyJobs(Procedure[ApplyPremise]):
         """Return the usage of the pools that receive new replicas, and the jobs whose replicas are deleted."""
         view, deleted = replication_jobs.require_quorate_view(facts), {job.id for job in premise.surplus}
         to_create, changed, _ = diff_declared_jobs(facts, view, self.entries)
-        usage = usage_lines(facts, (*to_create, *(change.place for change in changed if change.enables)))
+        rates = {place: settings.rate for place, settings in to_create.items()}
+        rates |= {change.place: change.after.rate for change in changed if change.enables}
+        usage = (*usage_lines(facts, rates), *longest_replication(facts, rates))
         if not deleted:
             return usage
         return (

@@ -24,6 +24,7 @@ from pvefleet.guests.placement.volume_fit import missing_base_volumes
 from pvefleet.guests.replicas import jobs as replication_jobs
 from pvefleet.guests.replicas.jobs import JobSettings
 from pvefleet.guests.replicas.model import JobPlace, ReplicationView
+from pvefleet.guests.steps.copy_estimate import longest_replication
 from pvefleet.replication.job_schedule import schedule_findings
 from pvefleet.replication.steps import NewJob, create_step
 
@@ -57,9 +58,10 @@ class CreateJob(Procedure[CreateJobPremise]):
             yield remark("The first replication starts within a minute and sends the guest's disks in full")
 
     def impact(self, premise: CreateJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
-        """Return the usage of the target's pools after the first run."""
+        """Return the usage of the target's pools after the first run, and the duration of a long run."""
         source = replication_jobs.require_quorate_view(facts).node_of(self.guest)
-        return usage_lines(facts, (JobPlace(premise.job.id, source, self.target),))
+        rates = {JobPlace(premise.job.id, source, self.target): self.settings.rate}
+        return *usage_lines(facts, rates), *longest_replication(facts, rates)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the problems that would make the job fail, and the times of its next runs."""

@@ -10,6 +10,7 @@ from typing import ClassVar
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster import cluster_health
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import size
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import job_targets
@@ -31,6 +32,7 @@ from pvefleet.guests.placement.replica_fit import (
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.replicas import jobs as replication_jobs
 from pvefleet.guests.replicas.model import JobPlace, ReplicationView
+from pvefleet.guests.steps.copy_estimate import estimate_replication
 from pvefleet.guests.steps.diagnosis import replication_diagnosis
 from pvefleet.replication import run_checks
 from pvefleet.replication.steps import COMMAND_TIMEOUT, READS
@@ -65,6 +67,15 @@ class RunJob(Procedure[RunJobPremise]):
     @property
     def summary(self) -> str:
         return f"run replication job {self.job} now"
+
+    def impact(self, premise: RunJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the amount of data that the run sends, and its duration if that is long."""
+        job = replication_jobs.require_job(replication_jobs.require_quorate_view(facts), self.job)
+        copy = estimate_replication(facts, premise.place, job.rate)
+        parts = [f"{size(copy.disks)} of disk data"] if copy.disks or not copy.is_incomplete else []
+        parts += ["changes of unknown size"] if copy.is_incomplete else []
+        duration = f", in {copy.describe_time(copy.seconds)}" if copy.note else ""
+        return (f"no downtime; to copy: {' and '.join(parts)}{duration}",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield why the scheduler would skip the job, or else what the run would overwrite on the target."""

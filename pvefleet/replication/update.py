@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.core.advice import NextStep, pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -26,7 +26,8 @@ from pvefleet.guests.placement.replica_fit import (
 from pvefleet.guests.placement.replica_space import usage_lines
 from pvefleet.guests.replicas import jobs as replication_jobs
 from pvefleet.guests.replicas.jobs import JobSettings, settings_of
-from pvefleet.guests.replicas.model import JobPlace
+from pvefleet.guests.replicas.model import JobPlace, replication_view
+from pvefleet.guests.steps.copy_estimate import longest_replication
 from pvefleet.replication.job_schedule import schedule_findings
 from pvefleet.replication.steps import disable_step, enable_step, update_step
 
@@ -150,8 +151,18 @@ class EnableJob(_ChangeJob):
         return f"replication job {self.job} is already enabled"
 
     def impact(self, premise: ChangeJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
-        """Return the usage of the target's pools after the next run, if that run sends a full replica."""
-        return usage_lines(facts, (JobPlace(self.job, premise.source, premise.target),))
+        """Return the usage of the target's pools after a full replica, and the duration of a long next run."""
+        rates = {JobPlace(self.job, premise.source, premise.target): premise.before.rate}
+        return *usage_lines(facts, rates), *longest_replication(facts, rates)
+
+    def advice(self, outcome: Outcome[ChangeJobPremise]) -> Iterator[NextStep]:
+        """Suggest a run if the job's last run has failed. The scheduler would wait for up to 30 minutes."""
+        place = JobPlace(self.job, outcome.premise.source, outcome.premise.target)
+        if outcome.done and outcome.observe:
+            owner = replication_view(outcome.observe(frozenset({REPLICATION}))).owners.get(place.owner)
+            state = owner.states.get(place.key) if owner and owner.states else None
+            if owner and state and state.fail_count and place.target in (owner.members or ()):
+                yield suggest(f"{PROGRAM} replication.run {self.job}")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what the next run would or might overwrite on the target, and whether the replica fits there."""

@@ -1,9 +1,9 @@
-"""Estimate how much data a migration or a restore copies, and how long that takes."""
+"""Estimate how much data a migration, a replication or a restore copies, and how long that takes."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from parsers.storage_cfg import Storage
@@ -16,8 +16,8 @@ from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.migration_volumes import CopiedVolume, copied_volumes
 from pvefleet.guests.placement.node_fit import migrating_guest, needs_of
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
-from pvefleet.guests.replicas.model import replication_view
-from pvefleet.guests.replicas.unreplicated import Pool, pool_of
+from pvefleet.guests.replicas.model import JobPlace, replication_view
+from pvefleet.guests.replicas.unreplicated import Pool, pool_of, replicated_datasets
 from pvefleet.guests.steps.downtime import ASSUMED_RATE, LONG_SECONDS, CopyEstimate
 from pvefleet.guests.steps.guest_state import GuestPromise
 
@@ -73,6 +73,25 @@ def estimate_promised(
     return {guest.vmid: estimate_copy(facts, guest, nodes[guest.vmid], live=live) for guest in moving}
 
 
+def estimate_replication(facts: ClusterFacts, place: JobPlace, rate: float | None) -> CopyEstimate:
+    """Estimate the next run of a job whose limit is *rate* MB/s. Replication ignores bwlimit."""
+    view, source, target = replication_view(facts), pool_of(facts, place.owner), pool_of(facts, place.target)
+    conf, limit = view.configs.get(place.guest), 1e6 * (rate or 0)
+    if conf is None or view.storages is None or source is None or target is None:
+        return CopyEstimate(is_incomplete=True)
+    names = replicated_datasets(place.guest, conf, view.storages).values()
+    amounts = [_sent_amount(name, source, target) if name in source.datasets else None for name in names]
+    total = sum(filter(None, amounts))
+    return CopyEstimate(total, seconds=total / (limit or ASSUMED_RATE), limit=limit, is_incomplete=None in amounts)
+
+
+def longest_replication(facts: ClusterFacts, rates: Mapping[JobPlace, float | None]) -> tuple[str, ...]:
+    """Return a plan's line about the job whose next run takes the longest; none if all runs are short."""
+    estimates = {place.job: estimate_replication(facts, place, rate) for place, rate in rates.items()}
+    job = max(estimates, key=lambda job: estimates[job].seconds, default="")
+    return (f"the next run of job {job} {estimates[job].note}",) if job and estimates[job].note else ()
+
+
 def estimate_restore(facts: ClusterFacts, amount: int, storages: Iterable[str], *, is_file: bool) -> CopyEstimate:
     """Estimate the restore of a backup of *amount* bytes, which reads or writes *storages*.
 
@@ -87,10 +106,15 @@ def estimate_restore(facts: ClusterFacts, amount: int, storages: Iterable[str], 
 
 def _amount(volume: CopiedVolume, source: Pool | None, target: Pool | None) -> int | None:
     """Return the bytes to copy, or None if that is unknown. Only ``zfs send`` does not read unused blocks."""
-    dataset = source.datasets.get(volume.dataset) if source else None
-    if source is None or dataset is None:
+    if source is None or volume.dataset not in source.datasets:
         return volume.size
-    if volume.is_replicated and target:
+    return _sent_amount(volume.dataset, source, target if volume.is_replicated else None)
+
+
+def _sent_amount(name: str, source: Pool, target: Pool | None) -> int | None:
+    """Return the size of a dataset's stream, which is incremental if *target* has a replica; None if unknown."""
+    dataset = source.datasets[name]
+    if target:
         snapshots = source.snapshots.get(dataset.name, ())
         received = {snapshot.guid for snapshot in target.snapshots.get(dataset.name, ())}
         if common := [snapshot for snapshot in snapshots if snapshot.guid in received]:
