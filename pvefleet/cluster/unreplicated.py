@@ -6,8 +6,9 @@ configuration was moved, arrives without that state. Its job back to the old nod
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from shlex import quote
 
 from parsers.ha_groups_cfg import HaGroup
 from parsers.ha_resources_cfg import HaResource
@@ -17,10 +18,11 @@ from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.black_box import last_seen_guests
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
+from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.replication import POWER_ON_OVERWRITES_DATA
 
@@ -104,23 +106,70 @@ def endangered_by_power_on(facts: ClusterFacts) -> Mapping[str, tuple[DisplacedG
     """Map each offline node to the guests whose unreplicated data its return would, or might, overwrite."""
     members = membership(facts)
     return {
-        node.name: tuple(guest for guest in displaced_guests(facts, node.name) if guest.at_risk and not guest.new_job)
+        node.name: _endangered_guests(facts, node.name)
         for node in facts.nodes
         if not (node.responded or members.seen_by(node.name))
     }
 
 
+@cached_per_facts
+def endangered_by_rejoin(facts: ClusterFacts) -> Mapping[str, tuple[DisplacedGuest, ...]]:
+    """Like :func:`endangered_by_power_on`, for nodes that are running outside the quorate partition.
+
+    A fenced node reboots into this state. It refuses a replica while its own /etc/pve still assigns the guest to it.
+    """
+    lists = (node.members.value for node in _quorate_nodes(facts))
+    offline = {member.name for members in lists if members for member in members.nodes if not member.online}
+    return {
+        node.name: _endangered_guests(facts, node.name)
+        for node in facts.responding_nodes
+        # A node that is quorate with a working pmxcfs is in a split brain, which has its own advice.
+        if node.pve_name in offline and not (in_no_cluster(node) or (node.is_known_quorate and node.members.value))
+    }
+
+
+def _endangered_guests(facts: ClusterFacts, node: str) -> tuple[DisplacedGuest, ...]:
+    return tuple(guest for guest in displaced_guests(facts, node) if guest.at_risk and not guest.new_job)
+
+
 def power_on_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield a finding for each offline node whose return would overwrite unreplicated data."""
+    """Yield a finding for each offline or isolated node whose return would overwrite unreplicated data."""
     for node, endangered in endangered_by_power_on(facts).items():
         if guests := [guest for guest in endangered if guest.confirmed]:
-            vmids = listed([str(guest.job.guest) for guest in guests])
-            noun = "guest" if len(guests) == 1 else "guests"
-            message = f"powering on {node} would overwrite the unreplicated data of {noun} {vmids}"
-            evidence = [overwrite_cause(guest) for guest in guests]
-            yield POWER_ON_OVERWRITES_DATA.finding(
-                node, message, evidence, fix=protection_fix(facts, node), affected=[guest.job.guest for guest in guests]
-            )
+            yield _overwrite_finding("powering on", node, guests, protection_fix(facts, node))
+    for node, endangered in endangered_by_rejoin(facts).items():
+        if guests := [guest for guest in endangered if guest.confirmed]:
+            yield _overwrite_finding("reconnecting", node, guests, rejoin_protection_fix(facts, node))
+
+
+def _overwrite_finding(action: str, node: str, guests: Sequence[DisplacedGuest], fix: Fix) -> Finding:
+    vmids = [guest.job.guest for guest in guests]
+    names = f"{'guest' if len(guests) == 1 else 'guests'} {listed(list(map(str, vmids)))}"
+    message = f"{action} {node} would overwrite the unreplicated data of {names}"
+    evidence = [overwrite_cause(guest) for guest in guests]
+    return POWER_ON_OVERWRITES_DATA.finding(node, message, evidence, fix=fix, affected=vmids)
+
+
+def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
+    """Return the steps after which the isolated *node* can be reconnected; none if no data is at risk."""
+    facts = with_advice_facts(facts)
+    guests = endangered_by_rejoin(facts).get(node, ())
+    if not guests:
+        return ()
+    keep_out = manual_step(f"Keep {node} out of the cluster until its unreplicated data is protected")
+    if _is_disabling_enough(guests) and _is_ha_known(facts):
+        return keep_out, *_disable_steps(guests)
+    runbook = f"{PROGRAM} runbook.run lost-node --set node={quote(node)}"
+    return keep_out, pvefleet_step("Suspend replication and HA failback with the runbook", runbook)
+
+
+def _is_disabling_enough(guests: Sequence[DisplacedGuest]) -> bool:
+    return len(guests) <= _MAX_DISABLE_STEPS and not any(guest.moved_by_ha or guest.running for guest in guests)
+
+
+def _disable_steps(guests: Sequence[DisplacedGuest]) -> Fix:
+    jobs = (guest.job.id for guest in guests)
+    return tuple(pvefleet_step(f"Disable job {job}", f"{PROGRAM} replication.disable {job}") for job in jobs)
 
 
 def protection_fix(facts: ClusterFacts, node: str) -> Fix:
@@ -133,14 +182,11 @@ def protection_fix(facts: ClusterFacts, node: str) -> Fix:
     guests = endangered_by_power_on(facts).get(node, ())
     if not any(guest.confirmed for guest in guests):
         return _CHECK_BEFORE_POWER_ON if is_power_on_unchecked(facts, node) else ()
-    if len(guests) > _MAX_DISABLE_STEPS or any(guest.moved_by_ha or guest.running for guest in guests):
+    if not _is_disabling_enough(guests):
         return POWER_ON_OVERWRITES_DATA.fix
     return (
         manual_step("Keep {subject} powered off until the jobs are disabled"),
-        *(
-            pvefleet_step(f"Disable job {guest.job.id}", f"pvefleet replication.disable {guest.job.id}")
-            for guest in guests
-        ),
+        *_disable_steps(guests),
         *(() if _is_ha_known(facts) else (_CHECK_FAILBACK,)),
         replace(POWER_ON_OVERWRITES_DATA.fix[-1], text="follow the whole recovery", condition="Alternatively"),
     )

@@ -40,8 +40,12 @@ class AdviceNeed:
     occurs: Callable[[ClusterFacts], bool] | None = None
 
 
-def _is_a_node_unread(facts: ClusterFacts) -> bool:
-    return any(node.is_known_quorate for node in facts.nodes) and not all(node.responded for node in facts.nodes)
+def _is_a_node_missing(facts: ClusterFacts) -> bool:
+    quorate = [node for node in facts.nodes if node.is_known_quorate]
+    members = (member for node in quorate if node.members.value for member in node.members.value.nodes)
+    return bool(quorate) and not (
+        all(node.responded for node in facts.nodes) and all(member.online for member in members)
+    )
 
 
 def _has_a_lock_without_task(facts: ClusterFacts) -> bool:
@@ -85,7 +89,7 @@ REPAIR_MIGRATION = AdviceNeed(
     lambda facts: any(node.ha and node.ha.failing_migrations for node in facts.nodes),
 )
 REPAIR_BACKUP = AdviceNeed((LOCAL_VOLUMES, ZFS), _has_a_failed_backup)
-POWER_ON_NODE = AdviceNeed((REPLICATION, HA, BLACK_BOX), _is_a_node_unread)
+POWER_ON_NODE = AdviceNeed((REPLICATION, HA, BLACK_BOX), _is_a_node_missing)
 START_UNLOCKED_GUEST = AdviceNeed((GUESTS, HELD_GUESTS), _has_a_lock_without_task)
 RECONNECT_NODE = AdviceNeed((ISOLATION,))
 START_SERVICE = AdviceNeed((UNIT_JOURNALS,))

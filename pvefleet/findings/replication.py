@@ -284,7 +284,8 @@ POWER_ON_OVERWRITES_DATA = Kind(
     "powering the node on would overwrite unreplicated data",
     "These guests were recovered from replicas. The data that they wrote after their last replication exists only on "
     "the offline node. The next replication to that node overwrites it, and so does an HA failback or a migration by "
-    "HA's load balancer, even if the replication job is disabled.",
+    "HA's load balancer, even if the replication job is disabled. The same applies to reconnecting a node that has "
+    "rebooted after fencing and is still isolated.",
     manual_step("Keep {subject} powered off until the jobs are disabled and HA cannot move the guests back"),
     pvefleet_step("The runbook does both", "pvefleet runbook.run lost-node --set node={subject}"),
 )

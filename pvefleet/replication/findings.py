@@ -17,6 +17,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.findings.replication import (
     GUEST_NOT_AT_JOB_SOURCE,
     JOB_BEING_REMOVED,
@@ -84,6 +85,8 @@ _RUN_IN_PROGRESS = (
     pvefleet_step("Show its log", "pvefleet replication.log --job {subject}"),
 )
 _FREE_SPACE = manual_step("Free up space on {node}")
+_DISABLE_NOW = pvefleet_step("Disable the job before its next attempt", "pvefleet replication.disable {subject}")
+_ENABLE_AGAIN = pvefleet_step("Enable the job again", "pvefleet replication.enable {subject}")
 _RUN_AGAIN = pvefleet_step("Then run the job", "pvefleet replication.run {subject}")
 _RETRY = pvefleet_step("run the job again", _RUN_AGAIN.command, condition="If the logged error was temporary")
 _KEEP_DISABLED = (
@@ -278,6 +281,11 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
         read_log, *alternatives = kind.fix
         if _cannot_run_now(view, row):
             fix: Fix = ()
+        elif endangered := _endangered_by_retry(facts, view, row):
+            salvage = f"pvefleet guest.salvage --node {{node}} --guests {row.guest}"
+            fix = (_DISABLE_NOW, pvefleet_step("Save the unreplicated data", salvage), _ENABLE_AGAIN)
+            loss = f"the next run of {_job_name(row)} would overwrite data that exists only on {row.target}"
+            yield REPLICATION_OVERWRITES_DATA.finding(row.job, loss, endangered, fix=fix, node=row.target)
         elif cause := _cause(facts, row):
             evidence.insert(0, f"cause: {cause.why}")
             fix = (*cause.fix, _RUN_AGAIN)
@@ -290,6 +298,18 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
         evidence = [f"{row.job or row.guest} from {row.source}: {_age(row)}" for row in jobs]
         message = f"{count(len(jobs), 'replication job')} cannot run until target node {target} is back online"
         yield REPLICATION_TARGET_OFFLINE.finding(target, message, evidence, job=jobs[0].job)
+
+
+def _endangered_by_retry(facts: ClusterFacts, view: ReplicationView, row: JobRow) -> list[str]:
+    """Describe the unreplicated data on a job's target, from which the guest was recovered."""
+    from pvefleet.guests.replicas.unreplicated import target_only_data
+
+    owner = view.owners.get(row.source or "")
+    state = owner.states.get((row.guest, row.target)) if owner and owner.states else None
+    if not (row.job and row.source and state) or state.last_sync:
+        return []
+    found = target_only_data(with_advice_facts(facts), row.job, source=row.source, target=row.target) or ()
+    return [data.description for data in found if not data.unrelated]
 
 
 def _cause(facts: ClusterFacts, row: JobRow) -> Obstacle | None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from pvefleet.cluster.advice.common_cause import DEAD_NETWORK, FILE_FAULTS
 from pvefleet.cluster.advice.prerequisites import missing_nodes, power_on_caution
+from pvefleet.cluster.unreplicated import endangered_by_rejoin, rejoin_protection_fix
 from pvefleet.core.advice import Fix, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.task_traits import traits_of
@@ -20,6 +22,10 @@ BRING_A_NODE_BACK = (
     *(replication.REPLICATION_TARGET_OFFLINE, replication.REPLICATION_STATE_UNKNOWN),
 )
 """The kinds whose fix returns an offline node to a quorate cluster, which may overwrite the node's data."""
+_RECONNECT_A_NODE = (
+    *(quorum.CLUSTER_PARTITIONED, quorum.COROSYNC_NOT_RUNNING, quorum.COROSYNC_UNRESPONSIVE),
+    *(pmxcfs.PMXCFS_NOT_RUNNING, pmxcfs.PMXCFS_HANGS, *FILE_FAULTS, *DEAD_NETWORK),
+)
 _RISKS: Mapping[str, tuple[AdviceNeed, str]] = {
     pmxcfs.PMXCFS_NOT_RUNNING: (START_SERVICE, "why pmxcfs has stopped"),
     quorum.COROSYNC_NOT_RUNNING: (RECONNECT_NODE, "whether the node has the cluster's authkey and corosync.conf"),
@@ -37,7 +43,15 @@ def with_caution(facts: ClusterFacts, finding: Finding) -> Finding:
         caution = () if _was_read(node, need) else (remark(f"It was not checked {risk}"),)
     elif any(traits_of(step.task).needs for step in finding.advice) and _is_open_run_unchecked(facts):
         caution = (remark("It was not checked whether an open run blocks this change"),)
+    caution = (*_rejoin_caution(facts, finding), *caution)
     return finding if set(caution) <= set(finding.advice) else finding.with_advice((*caution, *finding.advice))
+
+
+def _rejoin_caution(facts: ClusterFacts, finding: Finding) -> Fix:
+    """Return how to protect the unreplicated data on the isolated nodes that the fix may reconnect."""
+    if finding.code not in _RECONNECT_A_NODE:
+        return ()
+    return tuple(step for node in endangered_by_rejoin(facts) for step in rejoin_protection_fix(facts, node))
 
 
 def _is_open_run_unchecked(facts: ClusterFacts) -> bool:

@@ -22,8 +22,8 @@ from pvefleet.findings.links import LINK_DOWN
 from pvefleet.findings.network import NODE_CUT_OFF, OWN_ADDRESS_MISSING
 from pvefleet.findings.quorum import CLUSTER_PARTITIONED, COROSYNC_NOT_RUNNING, QUORUM_LOST, SPLIT_BRAIN
 
-_FILE_FAULTS = (AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER)
-_DEAD_NETWORK = (LINK_DOWN, NODE_CUT_OFF, OWN_ADDRESS_MISSING)
+FILE_FAULTS = (AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER)
+DEAD_NETWORK = (LINK_DOWN, NODE_CUT_OFF, OWN_ADDRESS_MISSING)
 _LOGIN_FAILURES = (UnreachableReason.AUTH_REJECTED, UnreachableReason.AUTH_TIMEOUT, UnreachableReason.NOT_ROOT)
 _ASK_STATUS = (
     remark("{subject} is running, so do not force quorum"),
@@ -38,12 +38,12 @@ def with_common_cause(facts: ClusterFacts, finding: Finding) -> Finding:
     """
     if finding.code in (QUORUM_LOST, CLUSTER_PARTITIONED) or any(map(_forces_quorum, finding.advice)):
         cause = next(iter(_causes(facts)), None)
-    elif finding.code in _FILE_FAULTS:
+    elif finding.code in FILE_FAULTS:
         cause = next((cause for cause in _causes(facts) if cause.code in (finding.code, SPLIT_BRAIN)), None)
     elif finding.code == COROSYNC_NOT_RUNNING:
         # A fault of the node's network comes first, because the file is copied over that network.
         own = [cause for cause in _causes(facts) if cause.subject == finding.subject]
-        cause = own[0] if any(cause.code in _FILE_FAULTS for cause in own) else None
+        cause = own[0] if any(cause.code in FILE_FAULTS for cause in own) else None
     else:
         return finding
     if cause is None:
@@ -111,7 +111,7 @@ def _diagnosed_causes(
 def _with_spare_network(facts: ClusterFacts, cause: Finding) -> Finding:
     from pvefleet.cluster.network.spare_network import spare_network_fix
 
-    return cause.with_advice((*cause.advice, *spare_network_fix(facts))) if cause.code in _DEAD_NETWORK else cause
+    return cause.with_advice((*cause.advice, *spare_network_fix(facts))) if cause.code in DEAD_NETWORK else cause
 
 
 def _may_overwrite(main: Partition, inside: Sequence[NodeFacts], absent: Sequence[NodeFacts]) -> bool:

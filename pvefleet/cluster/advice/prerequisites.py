@@ -12,7 +12,7 @@ from pvefleet.cluster.advice.common_cause import with_common_cause
 from pvefleet.cluster.membership import is_split_without_quorum, membership
 from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
 from pvefleet.cluster.nodes.separated import separated_nodes
-from pvefleet.cluster.unreplicated import endangered_by_power_on, is_power_on_unchecked
+from pvefleet.cluster.unreplicated import endangered_by_power_on, is_power_on_unchecked, rejoin_protection_fix
 from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -78,6 +78,8 @@ def _prerequisite(facts: ClusterFacts, step: NextStep) -> Fix:
 def power_on_caution(facts: ClusterFacts, missing: list[str]) -> Fix:
     """Return the steps that replace the advice to bring the *missing* nodes back; none if that cannot lose data."""
     for node in missing:
+        if protection := rejoin_protection_fix(facts, node):
+            return protection
         if any(guest.confirmed for guest in endangered_by_power_on(facts).get(node, ())):
             text = f"This needs {node}, but keep {node} powered off until its unreplicated data is protected"
             return (pvefleet_step(text, f"{PROGRAM} runbook.run lost-node --set node={quote(node)}"),)
