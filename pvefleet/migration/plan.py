@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.advice import suggest
@@ -66,12 +67,13 @@ class MigrationPlan:
             )
 
 
+@cached_per_facts
 def migration_plan(
     facts: ClusterFacts,
     selector: str,
     to: str,
     mode: MigrationMode,
-    accepted: Collection[str] = (),
+    accepted: tuple[str, ...] = (),
     *,
     with_ha: bool = False,
     storage_map: StorageMap = SAME_STORAGES,

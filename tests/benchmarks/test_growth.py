@@ -5,14 +5,17 @@ from __future__ import annotations
 import inspect
 import io
 from functools import cache, partial
+from unittest.mock import patch
 
 import pytest
 
 from benchmarks.firewall_workload import WORKSTATION, firewall_check
 from benchmarks.growth import COMMAND_LINES, COMPLETED
-from benchmarks.growth_cluster import GrowthCluster, forget_cached_results
+from benchmarks.growth_cluster import GrowthCluster, forget_cached_results, unchanged
 from fabfile import ns
 from pvefleet.findings.guests import STALE_GUEST_LOCK
+from pvefleet.migration import plan as migration_plan
+from pvefleet.recovery.guest_restore import checks as restore_checks
 from pvefleet.views.console import console
 from pvefleet.views.findings import print_findings
 from tests.support.operation_count import count_operations, count_product_lines
@@ -53,6 +56,22 @@ def test_no_line_of_the_product_runs_more_often_than_the_guests_explain(cluster_
 
     growing = [place for place, count in few.items() if many[place] > max(12 * count, 100)]
     assert not growing, " ".join(f"{module}:{number}" for module, number in growing)
+
+
+def test_a_restore_plan_compares_the_guest_lists_of_the_nodes_only_once(cluster_of) -> None:
+    """The line count does not show the cost of comparing two dictionaries."""
+    counts = count_product_lines(partial(cluster_of(unchanged, 50).run, "guest.restore @tag-stopped --plan"))
+    source = inspect.getsourcelines(restore_checks)[0]
+    (comparison,) = (number for number, line in enumerate(source, 1) if "first, *others =" in line)
+
+    assert counts[restore_checks.__name__, comparison] == 1
+
+
+def test_a_migration_plan_places_the_guests_only_once(cluster_of) -> None:
+    with patch.object(migration_plan, "eligible_target_nodes", wraps=migration_plan.eligible_target_nodes) as spy:
+        cluster_of(unchanged, 50).run("guest.migrate @node-pve02 --plan")
+
+    assert spy.call_count == 1
 
 
 def test_printing_a_finding_costs_no_more_among_thousands_than_among_hundreds() -> None:

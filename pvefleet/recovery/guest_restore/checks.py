@@ -60,6 +60,7 @@ def _owners_by_node(facts: ClusterFacts) -> tuple[Mapping[int, str] | None, ...]
     )
 
 
+@cached_per_facts
 def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
     """Return each guest's node, also on a standalone node; None unless all quorate nodes report the same owners."""
     first, *others = _owners_by_node(facts) or (None,)
