@@ -24,6 +24,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.replication import POWER_ON_OVERWRITES_DATA
 
 _MAX_DISABLE_STEPS = 3
@@ -153,7 +154,7 @@ def _overwrite_finding(action: str, node: str, guests: Sequence[DisplacedGuest],
 def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
     """Return the steps after which the isolated *node* can be reconnected; none if no data is at risk."""
     facts = with_advice_facts(facts)
-    guests = endangered_by_rejoin(facts).get(node, ())
+    guests = [guest for guest in endangered_by_rejoin(facts).get(node, ()) if guest.confirmed]
     if not guests:
         return ()
     keep_out = manual_step(f"Keep {node} out of the cluster until its unreplicated data is protected")
@@ -161,6 +162,17 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
         return keep_out, *_disable_steps(guests)
     runbook = f"{PROGRAM} runbook.run lost-node --set node={quote(node)}"
     return keep_out, pvefleet_step("Suspend replication and HA failback with the runbook", runbook)
+
+
+def rejoin_refusals(facts: ClusterFacts, node: str) -> Iterator[Finding]:
+    """Yield the risks of a change that brings the isolated *node* back. Requires the REPLICATION and HA sections."""
+    fix = (*rejoin_protection_fix(facts, node), UNREPLICATED_DATA.fix[0])
+    for guest in endangered_by_rejoin(facts).get(node, ()):
+        message = (
+            f"reconnecting {node} {'would' if guest.confirmed else 'may'} overwrite the unreplicated data of guest"
+        )
+        vmid = str(guest.job.guest)
+        yield UNREPLICATED_DATA.finding(vmid, f"{message} {vmid}", [overwrite_cause(guest)], fix=fix)
 
 
 def _is_disabling_enough(guests: Sequence[DisplacedGuest]) -> bool:
@@ -194,7 +206,12 @@ def protection_fix(facts: ClusterFacts, node: str) -> Fix:
 
 def is_power_on_unchecked(facts: ClusterFacts, node: str) -> bool:
     """Check that *node* is missing from a quorate cluster, and that *facts* cannot tell what its return overwrites."""
-    endangered, quorate = endangered_by_power_on(facts).get(node), _quorate_nodes(facts)
+    return is_return_unchecked(facts, node, endangered_by_power_on(facts).get(node))
+
+
+def is_return_unchecked(facts: ClusterFacts, node: str, endangered: Sequence[DisplacedGuest] | None) -> bool:
+    """Check that the *endangered* guests of a missing node are uncertain. None means that the node is present."""
+    quorate = _quorate_nodes(facts)
     if endangered is None or not quorate:
         return False
     are_jobs_known = any(peer.replication and peer.replication.jobs.value for peer in quorate)

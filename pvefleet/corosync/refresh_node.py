@@ -16,6 +16,7 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.quorum.timers import cluster_timers
 from pvefleet.cluster.quorum.totem import Timers
 from pvefleet.cluster.unread_sources import fix_for_timeout
+from pvefleet.cluster.unreplicated import rejoin_refusals
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix
 from pvefleet.core.errors import Refused
@@ -26,7 +27,9 @@ from pvefleet.corosync.write_conf import digest
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START, ConfFile
 from pvefleet.facts.quorum.fallback import FALLBACK
 from pvefleet.facts.section import Section
@@ -144,7 +147,7 @@ class RefreshNode(Procedure[RefreshPremise]):
     """Copy the cluster's corosync.conf to a node and start corosync on it."""
 
     name: ClassVar[str] = "cluster.refresh-node"
-    reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK})
+    reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK, REPLICATION, HA})
     traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.status")
 
     node: str
@@ -168,6 +171,7 @@ class RefreshNode(Procedure[RefreshPremise]):
         if node_facts is None or not any(entry.name == node_facts.pve_name for entry in reference.conf.nodes):
             yield NODE_WAS_REMOVED.finding(node, f"the cluster's corosync.conf does not list {node}")
             return
+        yield from rejoin_refusals(facts, node)
         keys = {
             peer.name: peer.health.authkey.value
             for peer in facts.responding_nodes

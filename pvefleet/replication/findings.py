@@ -85,8 +85,11 @@ _RUN_IN_PROGRESS = (
     pvefleet_step("Show its log", "pvefleet replication.log --job {subject}"),
 )
 _FREE_SPACE = manual_step("Free up space on {node}")
-_DISABLE_NOW = pvefleet_step("Disable the job before its next attempt", "pvefleet replication.disable {subject}")
-_ENABLE_AGAIN = pvefleet_step("Enable the job again", "pvefleet replication.enable {subject}")
+_SALVAGE = (
+    pvefleet_step("Disable the job before its next attempt", "pvefleet replication.disable {subject}"),
+    pvefleet_step("Save the unreplicated data", "pvefleet guest.salvage --node {node} --guests {guest}"),
+    pvefleet_step("Enable the job again", "pvefleet replication.enable {subject}"),
+)
 _RUN_AGAIN = pvefleet_step("Then run the job", "pvefleet replication.run {subject}")
 _RETRY = pvefleet_step("run the job again", _RUN_AGAIN.command, condition="If the logged error was temporary")
 _KEEP_DISABLED = (
@@ -167,7 +170,7 @@ def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
             yield _removal_finding(view, job, job.remove_job)
         elif job.disabled:
             message = f"replication job {job.id} to {job.target} is disabled"
-            fix = _KEEP_DISABLED if _is_offline(view, job.target) else ()
+            fix = _KEEP_DISABLED if _is_offline(view, job.target) or _is_isolated(view, job.target) else ()
             fix = _TARGET_REMOVED if view.nodes is not None and job.target not in view.nodes else fix
             yield JOB_DISABLED.finding(job.id, message, [_config_line(job)], fix=fix, node=job.target)
     yield from _schedule_findings(view)
@@ -265,6 +268,10 @@ def _is_offline(view: ReplicationView, node: str) -> bool:
     return node not in view.owners and not any(node in (owner.members or ()) for owner in view.owners.values())
 
 
+def _is_isolated(view: ReplicationView, node: str) -> bool:
+    return any(owner.quorate and node not in (owner.members or ()) for owner in view.owners.values())
+
+
 def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
     waiting: dict[str, list[JobRow]] = defaultdict(list)
     for row in rows:
@@ -279,13 +286,13 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
         message = f"{_job_name(row)} from {row.source} to {row.target} has failed {times}: {row.reason}"
         kind = REPLICATION_KEEPS_FAILING if row.fail_count >= _PERSISTENT_FAILURES else REPLICATION_FAILED
         read_log, *alternatives = kind.fix
+        if (endangered := _endangered_by_retry(facts, view, row)) is None:
+            evidence.append(f"it was not checked whether the next run overwrites unreplicated data on {row.target}")
         if _cannot_run_now(view, row):
             fix: Fix = ()
-        elif endangered := _endangered_by_retry(facts, view, row):
-            salvage = f"pvefleet guest.salvage --node {{node}} --guests {row.guest}"
-            fix = (_DISABLE_NOW, pvefleet_step("Save the unreplicated data", salvage), _ENABLE_AGAIN)
-            loss = f"the next run of {_job_name(row)} would overwrite data that exists only on {row.target}"
-            yield REPLICATION_OVERWRITES_DATA.finding(row.job, loss, endangered, fix=fix, node=row.target)
+        elif endangered:
+            yield _overwrite_finding(row, endangered)
+            fix = (read_log,)
         elif cause := _cause(facts, row):
             evidence.insert(0, f"cause: {cause.why}")
             fix = (*cause.fix, _RUN_AGAIN)
@@ -300,16 +307,23 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
         yield REPLICATION_TARGET_OFFLINE.finding(target, message, evidence, job=jobs[0].job)
 
 
-def _endangered_by_retry(facts: ClusterFacts, view: ReplicationView, row: JobRow) -> list[str]:
-    """Describe the unreplicated data on a job's target, from which the guest was recovered."""
+def _endangered_by_retry(facts: ClusterFacts, view: ReplicationView, row: JobRow) -> list[str] | None:
+    """Describe the unreplicated data on a job's target, from which the guest was recovered; None if unknown."""
     from pvefleet.guests.replicas.unreplicated import target_only_data
 
     owner = view.owners.get(row.source or "")
     state = owner.states.get((row.guest, row.target)) if owner and owner.states else None
     if not (row.job and row.source and state) or state.last_sync:
         return []
-    found = target_only_data(with_advice_facts(facts), row.job, source=row.source, target=row.target) or ()
-    return [data.description for data in found if not data.unrelated]
+    found = target_only_data(with_advice_facts(facts), row.job, source=row.source, target=row.target)
+    return None if found is None else [data.description for data in found if not data.unrelated]
+
+
+def _overwrite_finding(row: JobRow, evidence: Sequence[str]) -> Finding:
+    message = f"the next run of {_job_name(row)} would overwrite data that exists only on {row.target}"
+    return REPLICATION_OVERWRITES_DATA.finding(
+        row.job, message, evidence, fix=_SALVAGE, node=row.target, guest=row.guest
+    )
 
 
 def _cause(facts: ClusterFacts, row: JobRow) -> Obstacle | None:

@@ -15,7 +15,7 @@ from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import cluster_name
-from pvefleet.cluster.unreplicated import displaced_guests, failback_enabled, failback_group
+from pvefleet.cluster.unreplicated import displaced_guests, endangered_by_rejoin, failback_enabled, failback_group
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -274,7 +274,8 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
     for job in jobs:
         job.guest.jobs.append(job)
         job.target.jobs.append(job)
-    for offline in (node for node in facts.nodes if not node.responded and node.name in nodes):
+    absent = (node for node in facts.nodes if not node.responded or node.name in endangered_by_rejoin(facts))
+    for offline in (node for node in absent if node.name in nodes):
         vmids = (guest.job.guest for guest in displaced_guests(facts, offline.name) if not guest.new_job)
         nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
     _add_ha_rules(facts, nodes, guests)

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.engine.journal_copies import KnownRuns
 from pvefleet.evidence import power_on_checks
+from pvefleet.runbooks.values import cluster_values
 from pvefleet.status.command import cluster_status
+from tests.support.failover_world import failover_facts
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.runbooks import with_a_recovered_guest
 
 
@@ -44,3 +48,35 @@ def test_a_disabled_job_blocks_the_power_on_until_its_run_has_ended(*, running: 
     causes = [finding.evidence[-1] for finding in refusals if finding.code == "FOV-W-0020"]
     assert ["its last run has not ended" in cause for cause in causes] == [True] * running
     assert ("REP-W-0027" in [finding.code for finding in cluster_status(fleet).findings]) is running
+
+
+def with_a_rebooted_node(**options) -> World:
+    """Return a cluster in which pve02 has rebooted after fencing, and its corosync has not started."""
+    world = with_a_recovered_guest(**options)
+    world["pve02"].unreachable = None
+    world["pve02"].corosync = "stopped"
+    return world
+
+
+def test_refresh_node_is_refused_until_the_job_to_the_fenced_node_is_disabled() -> None:
+    change = RefreshNode("pve02")
+    for is_disabled in (False, True):
+        facts = with_a_rebooted_node(job_disabled=is_disabled, failback=0).facts(*change.reads)
+        fixes = [finding.commands for finding in change.findings(facts) if finding.code == "FOV-W-0020"]
+
+        assert fixes == ([] if is_disabled else [("fab replication.disable 300-0",)])
+
+
+def test_the_advised_runbook_suspends_the_failback_to_an_isolated_node() -> None:
+    fleet = fleet_of(with_a_rebooted_node())
+
+    assert cluster_status(fleet).findings[0].commands[0] == "fab runbook.run lost-node --set node=pve02"
+    nodes = cluster_values(failover_facts(with_a_rebooted_node()), fleet.entries)["nodes"]
+    assert "300" in map(str, nodes[1].failing_back)
+
+
+def test_the_advice_for_an_isolated_node_says_that_the_jobs_were_not_read() -> None:
+    world = with_a_rebooted_node()
+    world.override("replication-cfg", (124, "", ""))
+
+    assert "not checked whether reconnecting pve02" in cluster_status(fleet_of(world)).findings[0].fix

@@ -11,9 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from lab.client import Lab
 from lab.scenes import shell
 from tests.support.rehearsals import RECOVERY_METHODS, Rehearsal, rehearsal
 from tests.support.variants import SHARED, Guest, Variant, await_recovery
+from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
@@ -67,4 +69,26 @@ def test_lost_node_runbook_fails_the_guests_back_and_saves_their_unreplicated_da
     with rehearsal("lost-node", tmp_path, VARIANTS[name]) as rehearsed:
         rehearsed.run(method)
 
+        assert_recovered(rehearsed)
+
+
+def boot_outside_the_cluster(lab: Lab) -> None:
+    lab.cut("pve02")
+    lab.start("pve02")
+    shell(lab, "pve02", "until corosync-cfgtool -s; do sleep 1; done; systemctl stop corosync", seconds=60)
+    lab.heal("pve02")
+
+
+def test_lost_node_runbook_saves_the_data_of_a_fenced_node_that_has_rebooted(tmp_path: Path) -> None:
+    with rehearsal("lost-node", tmp_path, replace(variant(FAILS_BACK), after_fault=LATE)) as rehearsed:
+        fault = rehearsed.inject_runbook_fault()
+        boot_outside_the_cluster(rehearsed.lab)
+        operator = Operator(rehearsed.lab.hosts_toml)
+        status = operator.until(("REP-W-0027", "pve02"), ("COR-E-0001", "pve02"), others=True)
+        refused = operator.fab("cluster.refresh-node", "pve02", "--plan")
+        print(operator.fab("cluster.status").out, refused.out)
+
+        assert status.document["findings"][0]["commands"][0] == "fab runbook.run lost-node --set node=pve02"
+        assert (refused.exit, "FOV-W-0020" in refused.out) == (3, True)
+        rehearsed.recover_with_pvefleet(fault)
         assert_recovered(rehearsed)

@@ -2,18 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from pvefleet.cluster.advice.common_cause import DEAD_NETWORK, FILE_FAULTS
 from pvefleet.cluster.advice.prerequisites import missing_nodes, power_on_caution
-from pvefleet.cluster.unreplicated import endangered_by_rejoin, rejoin_protection_fix
-from pvefleet.core.advice import Fix, remark
+from pvefleet.cluster.unreplicated import endangered_by_rejoin, is_return_unchecked, rejoin_protection_fix
+from pvefleet.core.advice import Fix, NextStep, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.advice_needs import RECONNECT_NODE, RUN_A_CHANGE, START_SERVICE, AdviceNeed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import Seen
-from pvefleet.findings import guest_restore, ha, jobs, pmxcfs, preflight, qdevice, quorum, replication, totem
+from pvefleet.findings import (
+    database,
+    guest_restore,
+    ha,
+    jobs,
+    network,
+    pmxcfs,
+    preflight,
+    qdevice,
+    quorum,
+    replication,
+    totem,
+)
 
 BRING_A_NODE_BACK = (
     *(guest_restore.NODE_BACKUPS_UNLISTED, ha.RULE_WITHOUT_NODE, qdevice.OFFLINE_NODE_BLOCKS_QDEVICE),
@@ -25,6 +37,8 @@ BRING_A_NODE_BACK = (
 _RECONNECT_A_NODE = (
     *(quorum.CLUSTER_PARTITIONED, quorum.COROSYNC_NOT_RUNNING, quorum.COROSYNC_UNRESPONSIVE),
     *(pmxcfs.PMXCFS_NOT_RUNNING, pmxcfs.PMXCFS_HANGS, *FILE_FAULTS, *DEAD_NETWORK),
+    *(network.CUT_OFF_BY_FIREWALL, network.FIREWALL_BLOCKS_COROSYNC, network.NO_WORKING_PORT),
+    *(preflight.IN_CLUSTER_BUT_OFFLINE, database.REPAIR_NEEDS_COROSYNC),
 )
 _RISKS: Mapping[str, tuple[AdviceNeed, str]] = {
     pmxcfs.PMXCFS_NOT_RUNNING: (START_SERVICE, "why pmxcfs has stopped"),
@@ -47,11 +61,12 @@ def with_caution(facts: ClusterFacts, finding: Finding) -> Finding:
     return finding if set(caution) <= set(finding.advice) else finding.with_advice((*caution, *finding.advice))
 
 
-def _rejoin_caution(facts: ClusterFacts, finding: Finding) -> Fix:
-    """Return how to protect the unreplicated data on the isolated nodes that the fix may reconnect."""
-    if finding.code not in _RECONNECT_A_NODE:
-        return ()
-    return tuple(step for node in endangered_by_rejoin(facts) for step in rejoin_protection_fix(facts, node))
+def _rejoin_caution(facts: ClusterFacts, finding: Finding) -> Iterator[NextStep]:
+    """Yield how to protect the unreplicated data on the isolated nodes that the fix may reconnect."""
+    for node, guests in endangered_by_rejoin(facts).items() if finding.code in _RECONNECT_A_NODE else ():
+        if is_return_unchecked(facts, node, guests):
+            yield remark(f"It was not checked whether reconnecting {node} would overwrite unreplicated data")
+        yield from rejoin_protection_fix(facts, node)
 
 
 def _is_open_run_unchecked(facts: ClusterFacts) -> bool:

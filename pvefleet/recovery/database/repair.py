@@ -11,6 +11,7 @@ from typing import ClassVar
 
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.runs.report import Details
+from pvefleet.cluster.unreplicated import rejoin_refusals
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
@@ -26,6 +27,7 @@ from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseCopy
 from pvefleet.facts.database.check_program import REPAIRS
 from pvefleet.facts.database.tree_program import replacement_version
 from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.detached import TASKS
@@ -87,7 +89,7 @@ class RepairDatabase(Procedure[RepairPremise]):
     """
 
     name: ClassVar[str] = "node.repair-db"
-    reads: ClassVar[frozenset[Section]] = _STEP_READS | {EVIDENCE, GUESTS, HA}
+    reads: ClassVar[frozenset[Section]] = _STEP_READS | {EVIDENCE, GUESTS, HA, REPLICATION}
     traits = Traits(next_task="cluster.status")
 
     node: str
@@ -123,7 +125,10 @@ class RepairDatabase(Procedure[RepairPremise]):
         return decide(facts, facts.node(self.node), self.source)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        yield from self._decide(facts).findings
+        decision = self._decide(facts)
+        yield from decision.findings
+        if decision.method is not None:
+            yield from rejoin_refusals(facts, self.node)
 
     def premise(self, facts: ClusterFacts) -> RepairPremise:
         node, decision = facts.node(self.node), self._decide(facts)
