@@ -26,6 +26,7 @@ from tests.advice.injection import Fault, fault, inject, repair
         (guest_faults.ha_resource_is_in_error_after_a_passing_fault, faults.node_with_a_replicated_guest_lost_power),
         (guest_faults.rollback_task_was_killed_and_its_run_is_open, faults.local_corosync_conf_has_a_syntax_error),
         (guest_faults.node_was_left_in_maintenance_mode, faults.static_neighbour_entries_are_wrong),
+        (guest_faults.replica_has_no_common_snapshot, faults.pmxcfs_stays_read_only),
         (faults.one_link_is_down, faults.expected_votes_were_raised),
         (faults.expected_votes_were_raised, faults.sshd_is_stopped),
         (faults.qnetd_is_stopped, faults.qdevice_daemon_crashed),

@@ -20,6 +20,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guests import LOCK_MAY_BE_IN_USE
+from pvefleet.findings.pmxcfs import PMXCFS_READ_ONLY
 
 
 def with_prerequisite(facts: ClusterFacts, finding: Finding, *, planned_task: str = "") -> Finding:
@@ -72,6 +73,14 @@ def _prerequisite(facts: ClusterFacts, step: NextStep) -> Fix:
     if run := next((lease.run for lease in held if lease), ""):
         text = "First finish or abort the open run, which blocks other changes"
         return (pvefleet_step(text, f"{PROGRAM} run.show {run}"),)
+    # A rescue must not wait for this: /etc/pve is briefly read-only after every change of the membership.
+    return _restart_of_read_only_pmxcfs(facts) if step.task == "replication.run" else ()
+
+
+def _restart_of_read_only_pmxcfs(facts: ClusterFacts) -> Fix:
+    for node in facts.responding_nodes:
+        if node.is_known_quorate and (state := node.pmxcfs.value) and state.mounted and not state.writable:
+            return remark(f"/etc/pve on {node.name} is read-only"), *PMXCFS_READ_ONLY.finding(node.name, "").advice
     return ()
 
 
