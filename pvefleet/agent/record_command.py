@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from pvefleet.agent import black_box_content, black_box_on_node
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
@@ -16,12 +17,15 @@ from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts import peers
 from pvefleet.facts.agent.black_box import FOLDER, PEERS
+from pvefleet.facts.cluster import RawFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replay import recording
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.node_runtime.programs import python_program
 
 _SECONDS = 30.0
+_RETRY_PARALLEL = 2
 _CALL = """
 import sys
 try:
@@ -33,7 +37,7 @@ except (OSError, ValueError) as error:
 
 def record_black_boxes(fleet: Fleet) -> AgentReport:
     """Poll the cluster and send the recording to the nodes that keep a black box."""
-    raw, facts = fleet.poll(*black_box_content.SECTIONS)
+    raw, facts = _poll(fleet)
     if not facts.responding_nodes and (error := facts.nodes[0].error):
         raise error
     keepers = black_box_content.black_box_nodes(facts)
@@ -75,6 +79,19 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
         if node.name in unread
     )
     return AgentReport(fleet.cluster, "write the black boxes", rows)
+
+
+def _poll(fleet: Fleet) -> tuple[RawFacts, ClusterFacts]:
+    """Poll all nodes at once. If even a small local file times out without a visible load, poll a few at a time.
+
+    Virtual nodes on one host slow each other down, and their own load figures need not show that.
+    """
+    raw, facts = fleet.poll(*black_box_content.SECTIONS)
+    lookups = ((node, node.agent_lookup) for node in facts.responding_nodes if node.agent_lookup)
+    if any(seen.kind is ProblemKind.TIMED_OUT and not is_unread_due_to_load(node, seen) for node, seen in lookups):
+        policy = replace(fleet.policy, parallel=min(fleet.policy.parallel, _RETRY_PARALLEL))
+        return replace(fleet, policy=policy).poll(*black_box_content.SECTIONS)
+    return raw, facts
 
 
 def _nodes_with_unknown_agent(facts: ClusterFacts) -> dict[str, str]:

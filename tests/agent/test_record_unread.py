@@ -10,7 +10,9 @@ from pvefleet.agent import black_box_content
 from pvefleet.agent.record_command import record_black_boxes
 from pvefleet.agent.report import AgentState
 from pvefleet.core.errors import Refused
+from pvefleet.core.inventory import Policy
 from pvefleet.core.node import CommandResult
+from pvefleet.fleet.fleet import Fleet
 from tests.support.fleets import NetworkedNode, fleet_of
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, make_storage_world
@@ -43,6 +45,23 @@ def test_node_record_advises_node_install_if_all_nodes_respond_and_none_has_the_
         record_black_boxes(fleet_of(World(3)))
 
     assert refused.value.hint == "install it: fab node.install"
+
+
+@pytest.mark.parametrize(("tolerated", "limits"), [(32, [32]), (2, [32, 2])])
+def test_node_record_polls_a_few_nodes_at_a_time_if_they_slow_each_other_down(tolerated, limits, monkeypatch) -> None:
+    world, polled, poll = World(3), [], Fleet.poll
+
+    def poll_on_one_host(fleet: Fleet, *sections):
+        polled.append(fleet.policy.parallel)
+        world.override("agent", TIMEOUT if polled[-1] > tolerated else (0, f"0.2.0 {NOW:.0f}\n", ""))
+        return poll(fleet, *sections)
+
+    monkeypatch.setattr(Fleet, "poll", poll_on_one_host)
+    nodes = tuple(NodeWithBlackBox(world, name) for name in world.listed)
+
+    report = record_black_boxes(replace(fleet_of(world), nodes=nodes, policy=Policy()))
+
+    assert ([row.state for row in report.nodes], polled) == ([AgentState.DONE] * 3, limits)
 
 
 def test_node_record_fails_for_a_node_whose_agent_lookup_timed_out_and_still_writes_to_another_node() -> None:
