@@ -59,10 +59,16 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
         Row("fab node.undrain", undrain, f"fab node.undrain {_NODE} --yes"),
     )
     remark = (
-        "The lab has no HA resources, but the drain also enables maintenance mode. Stopped guests stay on the node."
+        "The lab has no HA resources, but the drain also enables maintenance mode. Stopped guests stay on the node. "
+        "The figure for dedicated CPUs is the native time plus the time in which the drain ran no migration."
     )
-    comparison = Comparison(f"drain of {_GUESTS} guests", rows[1].sample, rows[0])
-    return Results((Table(f"Drain of {_GUESTS} guests", rows, remark=remark),), (comparison,))
+    # With dedicated CPUs, the polls would not slow the migrations down.
+    dedicated = Sample(tuple(map(sum, zip(by_hand.values, rest.values, strict=True))))
+    comparisons = (
+        Comparison(f"drain of {_GUESTS} guests", drain, rows[0]),
+        Comparison(f"drain of {_GUESTS} guests, calculated for dedicated CPUs", dedicated, rows[0]),
+    )
+    return Results((Table(f"Drain of {_GUESTS} guests", rows, remark=remark),), comparisons)
 
 
 def _round(lab: Lab) -> tuple[float, ...]:
