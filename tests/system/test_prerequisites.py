@@ -8,6 +8,7 @@ import pytest
 
 from tests.advice.lab_cluster import THREE_NODES, LabCluster, Labs
 from tests.support.labs import mark_lab_for_replacement
+from tests.support.waiting import poll_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -40,6 +41,12 @@ def test_the_ssh_path_between_nodes_is_diagnosed_part_by_part(cluster: LabCluste
     assert "id_rsa on pve03 is damaged" in output(cluster, "cluster.status", 4)
     refusal = json.loads(cluster.operator.fab("replication.run", "105-0", "--plan", "--json").out)
     cluster.shell("pve03", refusal["next_command"].removeprefix("on pve03: "))
+    # sshd may still block pve03 for its failed logins.
+    poll_until(
+        lambda: cluster.operator.fab("replication.run", "105-0", "--plan").out,
+        lambda out: "PerSourcePenalties" not in out,
+        60,
+    )
     output(cluster, "replication.run 105-0 --yes", 0)
 
     migrate = "guest.migrate 103 pve02"
@@ -53,3 +60,11 @@ def test_the_ssh_path_between_nodes_is_diagnosed_part_by_part(cluster: LabCluste
     assert "cannot log in to pve02 at 10.78." in output(cluster, f"{migrate} --plan", 3)
     cluster.shell("pve01", "sed -i '/Port 2222/d' /root/.ssh/config")
     output(cluster, f"{migrate} --yes", 0)
+
+
+def test_a_plan_explains_that_sshd_blocks_a_node_after_failed_logins(cluster: LabCluster) -> None:
+    login = "ssh -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null nobody@10.77.0.1 true"
+    cluster.shell("pve03", f"for attempt in 1 2 3 4 5 6 7 8; do {login} & done; wait")
+
+    assert "PerSourcePenalties" in output(cluster, "replication.run 105-0 --plan", 3)
+    assert "penalty" in cluster.shell("pve01", "journalctl -u ssh -n 20")

@@ -144,7 +144,19 @@ def _login_failure(source: str, node: NodeFacts, login: NodeLogin) -> tuple[str,
             settings,
         )
     test = f"ssh -v -o BatchMode=yes -o HostKeyAlias={node.pve_name} root@{login.address} true"
+    repeat = native_step(f"Repeat the login on {source}", test, node=source)
+    if "kex_exchange_identification" in error:
+        return f"sshd on {target} closes the connection before the login", (
+            manual_step(f"Wait a minute, because sshd blocks {source} after failed logins (PerSourcePenalties)"),
+            repeat,
+            native_step(
+                f"read the log of sshd on {target}",
+                "journalctl -u ssh -n 20",
+                node=target,
+                condition="If the login still fails",
+            ),
+        )
     return error, (
         manual_step(f"Check the route and the firewall from {source} to {login.address}, and /root/.ssh/config"),
-        native_step(f"Repeat the login on {source}", test, node=source),
+        repeat,
     )

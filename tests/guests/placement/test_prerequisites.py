@@ -186,6 +186,7 @@ def test_a_failed_migration_names_the_login_and_can_be_resumed_after_the_repair(
         (DAMAGED_KEY, "pve02", "ssh-keygen"),
         ('Load key "/root/.ssh/id_rsa": bad permissions', "pve02", "chmod 600"),
         ("root@10.77.0.1: Permission denied (publickey).", "pve02", "pvecm updatecerts"),
+        ("kex_exchange_identification: read: Connection reset by peer", "pve02", "ssh -v"),
         ("Host key verification failed.", "pve01", "pvecm updatecerts"),
         ("ssh: connect to host 10.77.0.1 port 22: Connection refused", "pve01", "sshd -T"),
         ("ssh: connect to host 10.77.0.1 port 22: No route to host", "pve02", "ssh -v"),
