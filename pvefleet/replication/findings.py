@@ -315,6 +315,9 @@ def _endangered_by_retry(facts: ClusterFacts, view: ReplicationView, row: JobRow
     state = owner.states.get((row.guest, row.target)) if owner and owner.states else None
     if not (row.job and row.source and state) or state.last_sync:
         return []
+    replicas = view.owners[row.target].replication_snapshots if row.target in view.owners else None
+    if replicas is not None and not any(datasets_of_guest(replicas, row.guest)):
+        return []
     found = target_only_data(with_advice_facts(facts), row.job, source=row.source, target=row.target)
     return None if found is None else [data.description for data in found if not data.unrelated]
 
