@@ -122,6 +122,7 @@ def test_full_benchmark_run_writes_the_summary_before_the_method_and_the_details
         "Summary",
         "Running the benchmarks",
         "Method",
+        "Where the time goes",
         "Manual measurements",
         "Environment",
         "Drain",
