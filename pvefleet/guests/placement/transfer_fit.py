@@ -145,9 +145,9 @@ def _login_failure(source: str, node: NodeFacts, login: NodeLogin) -> tuple[str,
         )
     test = f"ssh -v -o BatchMode=yes -o HostKeyAlias={node.pve_name} root@{login.address} true"
     repeat = native_step(f"Repeat the login on {source}", test, node=source)
-    if "kex_exchange_identification" in error:
+    if "Connection reset by" in error or "Connection closed by" in error:
         return f"sshd on {target} closes the connection before the login", (
-            manual_step(f"Wait a minute, because sshd blocks {source} after failed logins (PerSourcePenalties)"),
+            manual_step(f"Wait a minute, because sshd may block {source} after failed logins (PerSourcePenalties)"),
             repeat,
             native_step(
                 f"read the log of sshd on {target}",
