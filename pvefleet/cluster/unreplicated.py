@@ -166,13 +166,12 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
 
 def rejoin_refusals(facts: ClusterFacts, node: str) -> Iterator[Finding]:
     """Yield the risks of a change that brings the isolated *node* back. Requires the REPLICATION and HA sections."""
-    fix = (*rejoin_protection_fix(facts, node), UNREPLICATED_DATA.fix[0])
+    check = pvefleet_step("The state of the job could not be read. Check it", f"{PROGRAM} replication.status")
+    fix = (*(rejoin_protection_fix(facts, node) or (check,)), UNREPLICATED_DATA.fix[0])
     for guest in endangered_by_rejoin(facts).get(node, ()):
-        message = (
-            f"reconnecting {node} {'would' if guest.confirmed else 'may'} overwrite the unreplicated data of guest"
-        )
-        vmid = str(guest.job.guest)
-        yield UNREPLICATED_DATA.finding(vmid, f"{message} {vmid}", [overwrite_cause(guest)], fix=fix)
+        vmid, verb = str(guest.job.guest), "would" if guest.confirmed else "may"
+        message = f"reconnecting {node} {verb} overwrite the unreplicated data of guest {vmid}"
+        yield UNREPLICATED_DATA.finding(vmid, message, [overwrite_cause(guest)], fix=fix)
 
 
 def _is_disabling_enough(guests: Sequence[DisplacedGuest]) -> bool:

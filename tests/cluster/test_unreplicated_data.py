@@ -67,6 +67,15 @@ def test_refresh_node_is_refused_until_the_job_to_the_fenced_node_is_disabled() 
         assert fixes == ([] if is_disabled else [("fab replication.disable 300-0",)])
 
 
+def test_refresh_node_is_refused_if_the_job_state_is_unknown() -> None:
+    change, world = RefreshNode("pve02"), with_a_rebooted_node()
+    world.override("replication-state", (124, "", ""))
+
+    findings = {(finding.code, finding.subject): finding for finding in change.findings(world.facts(*change.reads))}
+
+    assert findings["FOV-W-0020", "300"].commands == ("fab replication.status",)
+
+
 def test_the_advised_runbook_suspends_the_failback_to_an_isolated_node() -> None:
     fleet = fleet_of(with_a_rebooted_node())
 

@@ -59,11 +59,8 @@ def require_quorate_view(facts: ClusterFacts) -> ReplicationView:
 
 def _why_not_read(facts: ClusterFacts) -> str:
     for node in sorted(facts.responding_nodes, key=lambda node: not node.is_known_quorate):
-        if (
-            problem := node.quorum.problem
-            or node.pmxcfs.problem
-            or (node.replication and node.replication.jobs.problem)
-        ):
+        of_file = node.replication.jobs.problem if node.replication else None
+        if problem := node.quorum.problem or node.pmxcfs.problem or of_file:
             return f"on {node.name}, {problem.message}"
     return "no reachable node has quorum"
 
