@@ -63,7 +63,7 @@ def test_the_ssh_path_between_nodes_is_diagnosed_part_by_part(cluster: LabCluste
 
 
 def test_a_plan_explains_that_sshd_blocks_a_node_after_failed_logins(cluster: LabCluster) -> None:
-    login = "ssh -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null nobody@10.77.0.1 true"
+    login = "ssh -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null daemon@10.77.0.1 true"
     cluster.shell("pve03", f"for attempt in 1 2 3 4 5 6 7 8; do {login} & done; wait")
 
     assert "PerSourcePenalties" in output(cluster, "replication.run 105-0 --plan", 3)
