@@ -51,7 +51,7 @@ def test_the_amount_is_unknown_if_a_pool_was_not_read(world: World) -> None:
     assert change.impact(change.premise(facts), facts) == ("no downtime; to copy: changes of unknown size",)
 
 
-@pytest.mark.parametrize(
+each_new_replica = pytest.mark.parametrize(
     "change",
     [
         CreateJob(100, "pve03", LIMITED),
@@ -60,8 +60,22 @@ def test_the_amount_is_unknown_if_a_pool_was_not_read(world: World) -> None:
     ],
     ids=lambda change: change.name,
 )
+
+
+@each_new_replica
 def test_the_plan_of_a_new_replica_states_a_long_first_run(world: World, change) -> None:
     if isinstance(change, EnableJob):
         world.job("100-0", "pve03", rate=2, disable=1)
 
     assert f"the next run of job 100-0 copies 4.0 GiB {DURATION}" in impact(world, change)
+
+
+@each_new_replica
+@pytest.mark.parametrize("node", ["pve01", "pve03"])
+def test_the_duration_of_a_first_run_is_unknown_if_a_pool_was_not_read(world: World, change, node: str) -> None:
+    if isinstance(change, EnableJob):
+        world.job("100-0", "pve03", disable=1)
+    world[node].overrides["zfs-datasets"] = (124, "", "")
+    facts = world.facts(*change.reads)
+
+    assert "the size and duration of the next run are unknown: job 100-0" in change.impact(change.premise(facts), facts)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.report import GuestState
+from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.guests.inventory import Guest, guest_inventory
@@ -86,10 +87,13 @@ def estimate_replication(facts: ClusterFacts, place: JobPlace, rate: float | Non
 
 
 def longest_replication(facts: ClusterFacts, rates: Mapping[JobPlace, float | None]) -> tuple[str, ...]:
-    """Return a plan's line about the job whose next run takes the longest; none if all runs are short."""
+    """Return a plan's lines about the longest next run, unless it is short, and about the runs of unknown size."""
     estimates = {place.job: estimate_replication(facts, place, rate) for place, rate in rates.items()}
     job = max(estimates, key=lambda job: estimates[job].seconds, default="")
-    return (f"the next run of job {job} {estimates[job].note}",) if job and estimates[job].note else ()
+    lines = [f"the next run of job {job} {estimates.pop(job).note}"] if job and estimates[job].note else []
+    if unknown := [f"job {job}" for job, estimate in estimates.items() if estimate.is_incomplete]:
+        lines.append(f"the size and duration of the next run are unknown: {listed(unknown)}")
+    return tuple(lines)
 
 
 def estimate_restore(facts: ClusterFacts, amount: int, storages: Iterable[str], *, is_file: bool) -> CopyEstimate:
