@@ -167,7 +167,7 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
 def rejoin_refusals(facts: ClusterFacts, node: str) -> Iterator[Finding]:
     """Yield the risks of a change that brings the isolated *node* back. Requires the REPLICATION and HA sections."""
     check = pvefleet_step("The state of the job could not be read. Check it", f"{PROGRAM} replication.status")
-    fix = (*(rejoin_protection_fix(facts, node) or (check,)), UNREPLICATED_DATA.fix[0])
+    fix = rejoin_protection_fix(facts, node) or (check,)
     for guest in endangered_by_rejoin(facts).get(node, ()):
         vmid, verb = str(guest.job.guest), "would" if guest.confirmed else "may"
         message = f"reconnecting {node} {verb} overwrite the unreplicated data of guest {vmid}"

@@ -98,6 +98,16 @@ def test_repair_db_on_a_cluster_member_gets_the_database_from_healthy_peers(tmp_
     assert files_in(stage.node_program.database) == plain_files(FILES)
 
 
+@pytest.mark.parametrize("disabled", [0, 1])
+def test_repair_db_is_refused_while_a_job_would_overwrite_the_nodes_data(disabled: int, tmp_path: Path) -> None:
+    stage = make_database_stage(tmp_path)
+    stage.world.vm(300, "pve03", "scsi0: local-zfs:vm-300-disk-0,size=4G\n")
+    stage.world.job("300-0", NODE, on="pve03", synced=None, tried=60, fails=1, error="refused", disable=disabled)
+    stage.world.replicated(300, 0, 60, NODE, "pve03")
+
+    assert plan(stage).report.refusals == (() if disabled else ("FOV-W-0020:300",))
+
+
 @pytest.mark.parametrize("source", [SourceRequest(salvage=True), SourceRequest(backup="newest")])
 def test_repair_db_refuses_to_salvage_or_use_a_backup_while_healthy_peers_are_running(
     source: SourceRequest, tmp_path: Path
