@@ -25,7 +25,11 @@ def forecast_failover(facts: ClusterFacts, node: str, unavailable: frozenset[str
         obstacles = later_start_obstacles(facts, guests[moved.vmid], moved)
         yield ManualMove(moved.vmid, action, obstacles, tuple(decision.doubts.get(moved.vmid, ())))
     for left in decision.staying:
-        yield ManualMove(left.vmid, "", (left.why, *left.further_reasons), tuple(decision.doubts.get(left.vmid, ())))
+        if isinstance(needs := needs_of(facts, guests[left.vmid]), Doubt):
+            yield ManualMove(left.vmid, "", (), (needs,))
+        else:
+            doubts = tuple(decision.doubts.get(left.vmid, ()))
+            yield ManualMove(left.vmid, "", (left.why, *left.further_reasons), doubts)
 
 
 def later_start_obstacles(facts: ClusterFacts, guest: Guest, moved: Relocated) -> tuple[str, ...]:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.placement.fit import Doubt
@@ -49,7 +50,15 @@ def manual_moves(
     moves = [_migration(facts, guest, sorted(remaining)) for guest in guests if guest.node in drained - lost]
     for node in lost & {guest.node for guest in guests}:
         moves += forecast_failover(facts, node, lost | drained)
+    if unread := tuple(Doubt(node, "the quorum state") for node in undecided_targets(facts, lost | drained)):
+        moves = [ManualMove(move.vmid, "", (), unread) if move.obstacles else move for move in moves]
     return {move.vmid: move for move in moves if move.vmid in vmids}
+
+
+def undecided_targets(facts: ClusterFacts, unavailable: Collection[str]) -> list[str]:
+    """Return the nodes that may be able to take a guest, but are not considered because their quorum is unknown."""
+    nodes = (node for node in facts.responding_nodes if node.name not in unavailable)
+    return [node.name for node in nodes if node.quorum.kind is ProblemKind.TIMED_OUT]
 
 
 def blocked_move_findings(blocked: Sequence[Guest], lost: frozenset[str]) -> Iterator[Finding]:

@@ -25,7 +25,6 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover.decide import FailoverOptions, cluster_storages, cluster_time, decide_failover
@@ -49,6 +48,7 @@ from pvefleet.guests.replicas.state import replica_of
 from pvefleet.guests.replicas.unreplicated import pool_of
 from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha.forecast import OutcomeKind
+from pvefleet.ha.manual_moves import undecided_targets
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.what_if import keeps_quorum
 from pvefleet.ha.what_if_report import GuestForecast
@@ -182,12 +182,7 @@ def _drill_node(
     doubts.update(decision.doubts)
     manager = build_ha_model(facts).manager
     ha_seconds = _HA_SECONDS_CRM_LOST if manager and manager.master_node == node else _HA_SECONDS
-    # These nodes are not considered as targets, although they may be able to take a guest.
-    undecided = [
-        other.name
-        for other in facts.responding_nodes
-        if other.name != node and other.quorum.kind is ProblemKind.TIMED_OUT
-    ]
+    undecided = undecided_targets(facts, {node})
     for guest in guests:
         row = GuestDrill(guest.vmid, guest.name or "", node, DrillMethod.NONE)
         if guest.vmid in going:

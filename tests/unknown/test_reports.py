@@ -159,6 +159,17 @@ def test_cluster_check_advises_a_diagnosis_if_a_service_times_out_on_every_node(
     assert any(command.startswith("uptime") for finding in findings for command in finding.commands)
 
 
+@pytest.mark.parametrize("scenario", ["lost", "drain"])
+@pytest.mark.parametrize("source", ["quorum", "guest-configs", "replication-storages"])
+def test_what_if_reports_a_manual_move_as_unknown_and_not_blocked(source: str, scenario: str, tmp_path: Path) -> None:
+    fleet = cluster(tmp_path, slow_nodes=["pve01", "pve02", "pve03"], late=[source])
+
+    findings = reported("ha.what-if", fleet, **{scenario: "pve02"}).findings
+
+    assert "HAV-W-0038" not in [finding.code for finding in findings]
+    assert any(finding.code == "FOV-W-0026" and "120" in finding.message for finding in findings)
+
+
 @pytest.mark.sweep
 @on_both_clusters
 def test_query_timeout_leaves_a_rendered_runbook_unchanged_or_runbook_show_reports_the_timeout(
