@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -27,13 +28,21 @@ _FORGET_HAND_OVER = "sed -i /hand-over/d /var/lib/pvefleet/runs/*/journal"
 """This leaves the journal of jobs that died in their first second, a moment that a test cannot hit reliably."""
 
 
+def guests_with_a_shutdown_task(lab: Lab) -> set[int]:
+    tasks = b"".join(lab.exec(name, ["cat", "/var/log/pve/tasks/active"])[1] for name in lab.names)
+    return set(map(int, re.findall(rb"shutdown:(\d+):\S+ 0$", tasks, re.MULTILINE)))
+
+
 def interrupt_shutdown(operator: Operator, lab: Lab, state: Path) -> None:
     """Start a shutdown, and kill its caller and all jobs while the guests are still running."""
     mark_lab_for_replacement()
+    running = running_lab_guests(lab)
     run_on_all_nodes(lab, "sh", "-c", _SLOW_SHUTDOWNS)
     caller = FabProcess(operator.hosts, state, *SHUTDOWN.split(), "--confirm", "lab")
     caller.until("hand-over", "done")
     caller.kill()
+    # A command that forks its worker during the pkill would leave that worker to stop the guest.
+    assert wait_until(lambda: guests_with_a_shutdown_task(lab) == running.keys(), 20)
     assert [code for code, _, _ in run_on_all_nodes(lab, "sh", "-c", _KILL_JOB)] == [0, 0, 0]
 
 
