@@ -79,7 +79,7 @@ class ChildCommands:
         return child.returncode if child.returncode >= 0 else ExitCode.OUTCOME_UNKNOWN
 
     def run_json(self, fleet: Fleet, tokens: Sequence[str]) -> Mapping[str, Any]:
-        """Run a command without prompts and return its JSON document, or an empty mapping if it prints none."""
+        """Run a command without prompts and return its JSON document. If it prints none, ``error`` has the reason."""
         import json
         import subprocess
 
@@ -89,7 +89,9 @@ class ChildCommands:
         )
         with suppress(ValueError):
             return dict(json.loads(result.stdout))
-        return {}
+        lines = result.stderr.decode(errors="replace").splitlines()
+        errors = (line.removeprefix("error: ") for line in lines if line.startswith("error: "))
+        return {"error": next(errors, f"exit code {result.returncode}")}
 
     def _argv(self, tokens: Sequence[str]) -> list[str]:
         if self.on_node:

@@ -12,6 +12,7 @@ from pvefleet.app.stored_run import stored_procedure
 from pvefleet.cluster.runs.report import RunEvent, RunState
 from pvefleet.core import failure_reason
 from pvefleet.core.errors import ExitCode, NodeError, Refused, Unreachable
+from pvefleet.core.formatting import listed
 from pvefleet.core.node import Node
 from pvefleet.core.task_traits import traits_of
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES
@@ -211,15 +212,18 @@ class ClusterIO:
             if traits_of(task).pins_host_keys and self.fleet.inventory is not None:
                 self._reconnect()
             return StepOutcome(Phase.DONE)
+        reason = f"{command_line((*cluster, *arguments))} failed with exit code {code}"
         if code == ExitCode.REFUSED and "confirm" in task_options and not self.fleet.environment.interactive:
             text = stored_procedure(open_run).special_hosts.off_confirmation if open_run else ""
             if "plan" in task_options:
                 plan = commands.run_json(self.fleet, (arguments[0], "--plan", *arguments[1:]))
                 text = str(plan.get("confirmation") or "") if plan.get("exit_code") == ExitCode.OK else ""
+                # The operator does not see this plan, which may fail for a reason that the command did not have.
+                if obstacle := plan.get("error") or listed(plan.get("refusals", ())):
+                    reason += f"; a new plan failed: {obstacle}"
             if text not in ("", confirm):
                 return StepOutcome(Phase.PAUSED, awaiting(text))
-        phase = Phase.REFUSED if code in _NOT_STARTED_CODES else Phase.STUCK
-        return StepOutcome(phase, f"{command_line((*cluster, *arguments))} failed with exit code {code}")
+        return StepOutcome(Phase.REFUSED if code in _NOT_STARTED_CODES else Phase.STUCK, reason)
 
     def _runs_started_by(self, step: FilledStep) -> list[KnownRun]:
         """Return the runs that earlier attempts at *step* started: by the attempt's owner, while the step ran."""

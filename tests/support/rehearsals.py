@@ -108,7 +108,7 @@ class Rehearsal:
 
     def recover_with_pvefleet(self, state: InjectedFault) -> None:
         report, _ = rehearse_on(self.product_lab, self.name, state)
-        assert (report.exit_code, report.findings) == (0, ()), report
+        assert (report.exit_code, report.findings) == (0, ()), str(report)
         self.assert_markers()
 
     def rehearse_on_paper(self) -> list[str]:
