@@ -9,7 +9,7 @@ import pytest
 from lab import scenes
 from lab.client import Lab
 from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster, on_both_inits
-from tests.support.waiting import poll_until
+from tests.support.waiting import poll_until, wait_until
 from tests.system.conftest import CommandResult, Operator
 
 __all__ = ["ha", "lab_cluster"]
@@ -48,8 +48,12 @@ def test_node_why_distinguishes_an_ha_fence_a_clean_reboot_and_a_power_cut(
     assert {event["origin"] for event in fenced.document["boots"][0]["timeline"]} == {"journal", "peer"}
 
     lab.wait_quorate()
+    boots = lab.status()["nodes"][2]["boots"]
     lab.exec("pve03", ["systemctl", "reboot"])
-    assert verdicts(why(operator, "pve03", "up", 2))[0]["cause"] == "clean-shutdown"
+    # A lab node can reboot between two reads of one report, which would then mix two boots.
+    assert wait_until(lambda: lab.status()["nodes"][2]["boots"] > boots, 90)
+    rebooted = why(operator, "pve03", "up", 2)
+    assert verdicts(rebooted)[0]["cause"] == "clean-shutdown", rebooted.out
 
     lab.wait_quorate()
     lab.kill("pve03")
