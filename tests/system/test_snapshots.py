@@ -295,6 +295,9 @@ def test_snapshot_missing_on_one_disk_blocks_rollback_and_needs_acceptance_to_de
     assert lab.exec("pve01", ["sh", "-c", "zfs list -H -t snapshot -o name | grep vm-190"])[1] == b""
 
 
+FAIL_ZFS_LIST = """cp -p /usr/sbin/zfs /usr/sbin/zfs.away && sed -i '1a [ "$1" != list ] || exit 1' /usr/sbin/zfs"""
+
+
 @pytest.mark.parametrize("is_zfs_readable", [True, False], ids=["seen", "unseen"])
 def test_deleting_a_snapshot_that_replication_needs_runs_the_replication_job_first(
     operator: Operator, lab: Lab, is_zfs_readable: bool
@@ -316,7 +319,7 @@ def test_deleting_a_snapshot_that_replication_needs_runs_the_replication_job_fir
 
         command = ["snapshot.delete", "101", "kept", "--yes", "--json"]
         if not is_zfs_readable:
-            assert native("mv /usr/sbin/zfs /usr/sbin/zfs.away")[0] == 0
+            assert native(FAIL_ZFS_LIST)[0] == 0
             refused = operator.fab(*command)
             assert (refused.exit, "--accept SNT-W-0038=" in refused.err) == (3, True)
             command += ["--accept", "SNT-W-0038=the snapshot has no holds"]
@@ -325,10 +328,11 @@ def test_deleting_a_snapshot_that_replication_needs_runs_the_replication_job_fir
         assert deleted.exit == 0, deleted.err
         phases = [(step["id"], step["phase"]) for step in report(deleted)["steps"]]
         assert phases == [("run/101-0", "done")] * is_zfs_readable + [("delete/101/kept", "done")]
-        assert listed_snapshot_names(operator, 101) == []
     finally:
         native("[ ! -e /usr/sbin/zfs.away ] || mv /usr/sbin/zfs.away /usr/sbin/zfs")
         native("pvesr update 101-0 --schedule '*/15'")
+    assert listed_snapshot_names(operator, 101) == []
+    assert operator.fab("replication.run", "101-0", "--yes").exit == 0, "the job has lost its base snapshot"
 
 
 CHAINED = """\

@@ -96,7 +96,7 @@ class Run:
             self.write_log(f"using secure transmission, rate limit: {f'{rate} MByte/s' if rate else 'none'}")
             for volume in guest_volumes:
                 self.send(volume, new, base.get(volume.id, ""), remote, rate)
-        except CommandError:
+        except (CommandError, OSError):
             for volume in snapshotted:
                 self._delete_snapshot(volume, new)
             raise
