@@ -126,7 +126,10 @@ def unauthorized_key(workstation: Workstation) -> None:
 def own_key_for_pve03(workstation: Workstation) -> None:
     workstation.new_key("other")
     line = (workstation.home / "other.pub").read_text().strip()
-    workstation.on_node("pve03", f"echo '{line}' >/etc/ssh/own_keys", "rm /etc/ssh/own_keys")
+    # The other nodes keep their access, because a replication job may become due during the test.
+    usual_key = (workstation.home / "public/key.pub").read_text().split()[1]
+    keys = f"grep -vF {usual_key} /root/.ssh/authorized_keys; echo '{line}'"
+    workstation.on_node("pve03", f"({keys}) >/etc/ssh/own_keys", "rm /etc/ssh/own_keys")
     workstation.configure_sshd("AuthorizedKeysFile /etc/ssh/own_keys", "pve03")
 
 
