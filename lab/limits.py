@@ -10,11 +10,11 @@ _PR_CAPBSET_DROP = 24
 _CAP_SYS_NICE = 23
 
 
-def drop_real_time_priority() -> None:
-    """Prevent all programs that this process starts from running at real-time priority.
+def forbid_raised_priority() -> None:
+    """Prevent all programs that this process starts from raising their priority.
 
-    corosync requests real-time priority and continues without it, as it does for an unprivileged user. With a few
-    nodes, that priority keeps the membership stable on a busy workstation. With dozens, it starves all other processes.
+    With a few nodes, corosync's raised priority keeps the membership stable on a busy workstation. With dozens, it
+    starves all other processes.
 
     Raises:
         OSError: the system call failed.

@@ -102,7 +102,7 @@ def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: 
     from lab.pve.install import install as install_node
 
     if spec.nodes > MAX_SMALL_LAB_NODES:
-        limits.drop_real_time_priority()
+        limits.forbid_raised_priority()
     limits.raise_open_file_limit()
     mounts.make_private()
     mounts.mount("tmpfs", state_dir.mount_point, 0, "mode=755,size=1m")

@@ -113,8 +113,9 @@ UNITS["corosync.service.d/pve.conf"] = """\
 ConditionPathExists=/etc/corosync/corosync.conf
 
 [Service]
-# No real-time priority, unlike on a machine of its own: one that spins for some seconds would starve all others.
-ExecStartPost=-/bin/sh -c "chrt -a -o -p 0 $MAINPID; ls /proc/$MAINPID/task | xargs -r renice -n -10 -p"
+# A starting corosync can be busy for seconds. At real-time priority, it would starve the other nodes on this host.
+ExecStart=
+ExecStart=/usr/bin/nice -n -10 setpriv --bounding-set -sys_nice /usr/sbin/corosync -f $COROSYNC_OPTIONS
 # Linux shares the processor among sessions first, and every login is one.
 ExecStartPost=-/bin/sh -c "echo -10 >/proc/$MAINPID/autogroup"
 """
