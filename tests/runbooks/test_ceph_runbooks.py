@@ -31,6 +31,10 @@ QUOTA = "[WRN] POOL_FULL: 1 pool(s) full\n    pool 'vm' is full (running out of 
 FULL = "[ERR] OSD_FULL: 3 full osd(s)\n[WRN] POOL_FULL: 1 pool(s) full\n    pool 'vm' is full (no space)"
 
 
+def recorded_status(state: str) -> str:
+    return (Path(__file__).parents[1] / f"fixtures/ceph-18.2/status/{state}.out").read_text()
+
+
 def pg_stat(states: str) -> str:
     return f"32 pgs: {states}; 72 B data, 1.2 MiB used, 3.0 GiB / 3.0 GiB avail"
 
@@ -139,7 +143,7 @@ def test_ceph_dead_disk_runbook_waits_until_all_osds_are_up_and_all_pgs_are_clea
 def test_ceph_dead_host_runbook_waits_until_all_placement_groups_are_clean(
     ceph: Ceph, states: str, *, has_recovered: bool
 ) -> None:
-    ceph.answer({"pg stat": pg_stat(states), "health detail": "HEALTH_WARN"})
+    ceph.answer({"pg stat": pg_stat(states), "status": recorded_status("healthy")})
 
     step = steps(make_ceph_world(), "ceph-dead-host", "node=pve03")["Clear the flag and wait for recovery"]
 
@@ -276,3 +280,26 @@ def test_ceph_runbooks_run_ceph_commands_only_on_a_node_with_ceph_daemons(name: 
     page = paper_markdown(printable_runbook(fleet_of(world), name, settings=(), language="en"))
 
     assert set(re.findall(r"(pve0\d)# (?:timeout 20 )?ceph ", page)) == {"pve02"}
+
+
+@pytest.mark.parametrize(("state", "is_down"), [("healthy", False), ("mon-down-after-restart", True)])
+def test_a_monitor_that_is_down_is_recreated_although_ceph_reports_no_health_warning(
+    ceph: Ceph, state: str, *, is_down: bool
+) -> None:
+    """Ceph omits MON_DOWN during the first minute after the leading monitor has started."""
+    ceph.answer({"status": recorded_status(state), "health detail": "HEALTH_OK"})
+
+    step = steps(make_ceph_world(), "ceph-no-quorum")["Recreate a monitor that does not start"]
+
+    assert (ceph.meets(step.when), ceph.meets(step.after)) == (is_down, not is_down)
+
+
+@pytest.mark.parametrize("state", ["healthy", "noout", "osd-down", "mon-down-after-restart"])
+@pytest.mark.parametrize("name", ["rolling-reboot", "site-power", "upgrade-8-to-9"])
+def test_planned_work_ends_only_with_all_ceph_daemons_up_and_noout_cleared(ceph: Ceph, name: str, state: str) -> None:
+    ceph.answer({"status": recorded_status(state), "health detail": "HEALTH_OK"})
+
+    report = printable_runbook(fleet_of(make_ceph_world()), name, settings=(), language="en")
+
+    (step,) = (step for step in report.copies[0].steps if step.title == "Clear the noout flag")
+    assert ceph.meets(step.after) is (state == "healthy")
