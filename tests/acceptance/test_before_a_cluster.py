@@ -42,7 +42,9 @@ def test_pmxcfs_is_mounted_and_writable(host: Host) -> None:
 
 
 def test_node_has_no_guests(joining_node: Host) -> None:
-    assert joining_node.check_output("find /etc/pve/nodes -path '*/qemu-server/*.conf' -o -path '*/lxc/*.conf'") == ""
+    # In a node's own directory, find fails if the LRM renames its temporary status file meanwhile.
+    command = "find /etc/pve/nodes/*/*/ -path '*/qemu-server/*.conf' -o -path '*/lxc/*.conf'"
+    assert joining_node.check_output(command) == ""
 
 
 def test_node_has_no_leftover_cluster_configuration(newcomer: Host) -> None:

@@ -35,8 +35,9 @@ def foreign_guests(cluster: Cluster) -> list[str]:
     """Return the configuration files of the guests that the suite has not created, as any node sees them."""
     foreign = set()
     for node in cluster.nodes:
-        paths = node.output("find /etc/pve/nodes -path '*/qemu-server/*.conf' -o -path '*/lxc/*.conf'").splitlines()
-        for path in paths:
+        # In a node's own directory, find fails if the LRM renames its temporary status file meanwhile.
+        paths = node.output("find /etc/pve/nodes/*/*/ -path '*/qemu-server/*.conf' -o -path '*/lxc/*.conf'")
+        for path in paths.splitlines():
             is_in_range = any(path.endswith(f"/{vmid}.conf") for vmid in VMIDS)
             name = f"{'hostname' if '/lxc/' in path else 'name'}: {NAME}"
             if not (is_in_range and name in node.read(path).partition("\n[")[0].splitlines()):
