@@ -19,8 +19,9 @@ SET_UP = """\
 run() { out=$(sh "$@" 2>/dev/null); echo $? $out; }
 mkdir state && mount -t tmpfs -o size=256k test state || exit"""
 FILL = "cat /dev/zero >state/fill 2>/dev/null"
-READ_ONLY = "mount -o remount,ro state"
-WRITABLE = "rm -f state/fill 2>/dev/null; mount -o remount,rw state"
+# By default, a remount repeats the option uid=, whose ID is invalid inside the namespace of an unprivileged user.
+READ_ONLY = "mount --options-mode ignore -o remount,ro state || exit"
+WRITABLE = "rm -f state/fill 2>/dev/null; mount --options-mode ignore -o remount,rw state || exit"
 FAULTS = pytest.mark.parametrize(
     ("fault", "cause"), [(FILL, "No space left on device"), (READ_ONLY, "Read-only file system")], ids=["full", "ro"]
 )
