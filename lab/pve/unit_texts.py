@@ -197,6 +197,8 @@ ExecStartPre=/usr/bin/python3 -ISB /usr/lib/pvelab/main.py storage_vm.service wa
 
 # The emulated PID 1 has the effect of these files built in.
 SYSTEMD_UNITS = {
+    # Without real-time priority, corosync moves to the root control group, and its messages then belong to no unit.
+    "corosync.service.d/systemd.conf": "[Service]\nProtectControlGroups=yes\n",
     "pve-guests.service.d/systemd.conf": """\
 [Unit]
 After=pveproxy.service pve-ha-crm.service pve-ha-lrm.service
