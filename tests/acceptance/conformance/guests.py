@@ -123,7 +123,8 @@ class Guest:
                     node.wait_for("! zfs list %s || zfs destroy -r %s", volume, volume)
             for path in self.files(node):
                 node.output("rm -f %s", path)
-        self.node.output("%s destroy %s", self.program, self)
+        # A node that has just booted may have started the guest again.
+        self.node.wait_for("%s destroy %s || { %s stop %s; false; }", self.program, self, self.program, self)
 
     def _stop(self) -> bool:
         # pct fails if the container is not locked, or not running.
