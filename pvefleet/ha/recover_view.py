@@ -7,6 +7,7 @@ import sys
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.core.program import PROGRAM
 from pvefleet.ha.recover_report import RecoverReport
 from pvefleet.views.console import console as console_on
 from pvefleet.views.console import indented
@@ -30,7 +31,9 @@ def print_recover(report: RecoverReport, console: Console) -> None:
         for line in report.journal:
             console.print(Text(line, "unseen"))
     console.print()
-    if not report.ways:
+    if report.state == "fence":
+        console.print(Text(f"HA has not recovered the resource yet. Check the progress: {PROGRAM} ha.status"))
+    elif not report.ways:
         console.print(Text("The HA resource is not in error or recovery state. There is nothing to recover.", "good"))
     for method in report.ways:
         console.print(Text.assemble((f"{method.name or '-':<{_INDENT}}", "title"), method.does))

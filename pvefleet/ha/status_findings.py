@@ -33,6 +33,7 @@ from pvefleet.findings.ha import (
     NO_CRM_MASTER,
     WATCHDOG_WITHOUT_QUORUM,
 )
+from pvefleet.ha.blocked_recovery import blocking_resources, unblocking_steps
 from pvefleet.ha.report import HaNodeRow, HaServiceRow, Maintenance, ManagerState
 from pvefleet.ha.report_rows import guest_exists, manager_state, node_rows
 from pvefleet.ha.rule_compliance import RuleEvaluation
@@ -65,7 +66,11 @@ def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterat
             message = f"the CRM master on {master} has not updated its status for {age:.0f} s"
         down = [(lrm.name, lrm.units.crm) for lrm in view.lrms if lrm.units and lrm.units.crm != "active"]
         evidence = [f"{name}: pve-ha-crm is {state}" for name, state in down]
-        yield NO_CRM_MASTER.finding(subject, message, [*evidence, *queued], fix=_start_crm_fix(facts, view))
+        fix = _start_crm_fix(facts, view)
+        if blocking := blocking_resources(view):
+            fix += tuple(unblocking_steps(view, blocking))
+            evidence += [_wrong_node_text(sid, node, view.services[sid].node) for sid, node in blocking.items()]
+        yield NO_CRM_MASTER.finding(subject, message, [*evidence, *queued], fix=fix)
     elif view.quorate and not stopped and queue and queue.changed_at is not None and queued and view.files:
         age = view.files.clock - queue.changed_at
         if age > HA_STATUS_MAX_AGE:
@@ -250,8 +255,12 @@ def _missing_guest_findings(view: HaModel, row: HaServiceRow) -> Iterator[Findin
             message = f"{row.sid} is configured as an HA resource, but guest {row.vmid} is a {actual}"
         yield HA_GUEST_MISSING.finding(row.sid, message, node=view.source_node)
     elif owner and row.crm_state in _SETTLED and owner[0] != row.node:
-        message = f"the configuration file of {row.sid} is on {owner[0]}, but the CRM expects the guest on {row.node}"
+        message = _wrong_node_text(row.sid, owner[0], row.node)
         yield HA_GUEST_ON_WRONG_NODE.finding(row.sid, message, node=view.source_node)
+
+
+def _wrong_node_text(sid: str, owner: str, crm_node: str | None) -> str:
+    return f"the configuration file of {sid} is on {owner}, but the CRM expects the guest on {crm_node}"
 
 
 def _fencing_findings(view: HaModel, waiting: Mapping[str, list[str]]) -> Iterator[Finding]:

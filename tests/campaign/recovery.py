@@ -18,6 +18,7 @@ from tests.system.conftest import Operator
 
 REFUSED = 3
 IMPORT_INTO_LIVE_VOLUME = "GST-E-0048"
+NO_CRM_MASTER = "HAV-E-0001"
 UNRELATED_REPLICA = "JOB-E-0004"
 _COMMAND_TIMEOUT = 400
 _RETRY_SECONDS = 30
@@ -61,10 +62,23 @@ class Recovery:
 
     def wait_for_ha(self, failed: str) -> None:
         self.cluster.on_any_node("corosync-quorumtool -s | grep -q 'Total votes: *2'")
+        is_blocked = f"ha-manager status | grep '^master.*old timestamp' | grep -v {failed}"
         for guest in self.guests:
             if guest.ha:
                 started = f"ha-manager status | grep -F '{guest.sid} (' | grep -v {failed} | grep -F 'started)'"
-                self.cluster.on_any_node(started, 240)
+                if "old timestamp" in self.cluster.on_any_node(f"{started} || {is_blocked}", 240):
+                    self._unblock_ha()
+                    self.cluster.on_any_node(started, 240)
+
+    def _unblock_ha(self) -> None:
+        """Follow the advice for a CRM that cannot recover a guest, because the guest's migration had just ended."""
+        report = poll_until(lambda: self.attempt("ha.status")[1], lambda report: NO_CRM_MASTER in str(report), 60)
+        (finding,) = (finding for finding in report["findings"] if finding["code"] == NO_CRM_MASTER)
+        for step in (step for step in finding["advice"] if step["kind"] == "native"):
+            if step["condition"]:
+                self.cluster.on_any_node("ha-manager status | grep '^master.*active'")
+            log(f"{step['node']}# {step['command']}")
+            shell(self.lab, step["node"], step["command"])
 
     def follow_status(self) -> None:
         """Paste the printed fix for each import that threatens a live volume."""
