@@ -74,11 +74,15 @@ class Recovery:
         """Follow the advice for a CRM that cannot recover a guest, because the guest's migration had just ended."""
         report = poll_until(lambda: self.attempt("ha.status")[1], lambda report: NO_CRM_MASTER in str(report), 60)
         (finding,) = (finding for finding in report["findings"] if finding["code"] == NO_CRM_MASTER)
-        for step in (step for step in finding["advice"] if step["kind"] == "native"):
+        self.release_lease()
+        for step in finding["advice"]:
             if step["condition"]:
                 self.cluster.on_any_node("ha-manager status | grep '^master.*active'")
-            log(f"{step['node']}# {step['command']}")
-            shell(self.lab, step["node"], step["command"])
+            if step["kind"] == "native":
+                log(f"{step['node']}# {step['command']}")
+                shell(self.lab, step["node"], step["command"])
+            elif " guest.unlock " in step["command"]:
+                self.require(*step["command"].split()[1:], "--yes")
 
     def follow_status(self) -> None:
         """Paste the printed fix for each import that threatens a live volume."""

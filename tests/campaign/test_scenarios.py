@@ -173,3 +173,17 @@ def test_salvage_replication_enable_and_failback_are_refused_while_the_zfs_pool_
     recovery.require("guest.salvage", HOME, "--yes")
     recovery.fail_back()
     assert list(recovery.violations()) == []
+
+
+@pytest.mark.parametrize("cluster", ["emulated"], indirect=True)
+def test_following_the_advice_unblocks_ha_after_a_node_fails_at_the_end_of_a_migration(cluster: Cluster) -> None:
+    recovery = recovery_of(cluster, replace(VM, ha=True), replace(CT, ha=True))
+    cluster.cut_power(HOME)
+    # The migration has moved the configuration, but has neither removed its lock nor reported its result.
+    wait_for_script(cluster.lab, PARTNER, f"mv /etc/pve/nodes/{HOME}/lxc/{CT.vmid}.conf /etc/pve/lxc/")
+    shell(cluster.lab, PARTNER, f"echo 'lock: migrate' >>/etc/pve/lxc/{CT.vmid}.conf")
+
+    recovery.wait_for_ha(HOME)
+
+    cluster.wait_for_writes(recovery.guests)
+    assert [cluster.owner(guest) for guest in recovery.guests] == [PARTNER, PARTNER]
