@@ -10,17 +10,22 @@ from collections.abc import Iterator, Mapping
 
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
+from pvefleet.ha.stopped_services import CRM, stopped_units
 
 
 def blocking_resources(view: HaModel) -> dict[str, str]:
-    """Map each resource that can block a master with an outdated status to the node that has its configuration."""
-    if not any(view.manager and node.name == view.manager.master_node and node.member for node in view.lrms):
+    """Map each resource that can block a master with an outdated status to the node that has its configuration.
+
+    The resource's state proves nothing: if the CRM fences the node within one round, ``fence`` is never written.
+    """
+    master = view.manager.master_node if view.manager else None
+    if not any(node.name == master and node.member and not stopped_units(node, CRM) for node in view.lrms):
         return {}
     return {
         sid: owner[0]
         for sid, resource in sorted((view.resources or {}).items())
-        if (service := view.services.get(sid)) and service.state in ("fence", "recovery")
-        if resource.state != "ignored" and (owner := view.owner(resource.vmid)) and owner[0] != service.node
+        if (service := view.services.get(sid)) and resource.state != "ignored"
+        if (owner := view.owner(resource.vmid)) and owner[0] != service.node
     }
 
 

@@ -68,7 +68,7 @@ def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterat
         evidence = [f"{name}: pve-ha-crm is {state}" for name, state in down]
         fix = _start_crm_fix(facts, view)
         if blocking := blocking_resources(view):
-            fix += tuple(unblocking_steps(view, blocking))
+            fix = tuple(unblocking_steps(view, blocking))
             evidence += [_wrong_node_text(sid, node, view.services[sid].node) for sid, node in blocking.items()]
         yield NO_CRM_MASTER.finding(subject, message, [*evidence, *queued], fix=fix)
     elif view.quorate and not stopped and queue and queue.changed_at is not None and queued and view.files:

@@ -152,16 +152,16 @@ def test_ha_status_reports_exactly_the_expected_findings_for_each_fault(
     assert report.exit_code == (5 if "E" in letters else 4 if "W" in letters else 0)
 
 
-@pytest.mark.parametrize("wanted", ["started", "stopped"])
+@pytest.mark.parametrize(("state", "wanted"), [("fence", "started"), ("migrate", "started"), ("fence", "stopped")])
 @pytest.mark.parametrize(("owner", "age", "blocks"), [("pve03", 90, True), ("pve02", 90, False), ("pve03", 1, False)])
 def test_a_guest_that_has_left_a_fenced_node_is_named_as_the_cause_of_a_blocked_crm(
-    owner: str, age: int, wanted: str, *, blocks: bool
+    owner: str, age: int, state: str, wanted: str, *, blocks: bool
 ) -> None:
     world = make_ha_world()
-    add("vm:200", "pve02", on=owner, state="fence", wanted=wanted)(world)
+    add("vm:200", "pve02", on=owner, state=state, wanted=wanted)(world)
     crm_status_age(age)(world)
 
     findings = ha_report(world.ha_facts()).findings
 
     changes = [command for finding in findings for command in finding.commands if command.startswith("ha-manager")]
-    assert changes == [f"ha-manager set vm:200 --state {state}" for state in ("ignored", wanted) if blocks]
+    assert changes == [f"ha-manager set vm:200 --state {value}" for value in ("ignored", wanted) if blocks]
