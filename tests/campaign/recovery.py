@@ -73,9 +73,10 @@ class Recovery:
     def _unblock_ha(self) -> None:
         """Follow the advice for a CRM that cannot recover a guest, because the guest's migration had just ended."""
         report = poll_until(lambda: self.attempt("ha.status")[1], lambda report: NO_CRM_MASTER in str(report), 60)
-        (finding,) = (finding for finding in report["findings"] if finding["code"] == NO_CRM_MASTER)
+        # There is no finding if the CRM was only slow.
+        findings = [finding for finding in report["findings"] if finding["code"] == NO_CRM_MASTER]
         self.release_lease()
-        for step in finding["advice"]:
+        for step in (step for finding in findings for step in finding["advice"]):
             if step["condition"]:
                 self.cluster.on_any_node("ha-manager status | grep '^master.*active'")
             if step["kind"] == "native":
