@@ -38,8 +38,8 @@ def unblocking_steps(view: HaModel, blocking: Mapping[str, str]) -> Iterator[Nex
     for sid in blocking:
         yield native_step(f"Let HA ignore {sid}, on {node}", f"ha-manager set {sid} --state ignored", node=node)
     for sid in blocking:
-        unlock = f"pvefleet guest.unlock {resources[sid].vmid}"
-        yield pvefleet_step(f"Remove any lock that a migration has left on {sid}", unlock)
+        vmid = resources[sid].vmid
+        yield pvefleet_step(f"Remove any lock that a migration has left on {sid}", f"pvefleet guest.unlock {vmid}")
         yield native_step(
             f"restore the requested state of {sid}, on {node}",
             f"ha-manager set {sid} --state {resources[sid].state or 'started'}",
