@@ -10,14 +10,18 @@ from collections.abc import Iterator, Mapping
 
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
+from pvefleet.ha.report import ManagerState
+from pvefleet.ha.report_rows import manager_state
 from pvefleet.ha.stopped_services import CRM, stopped_units
 
 
 def blocking_resources(view: HaModel) -> dict[str, str]:
-    """Map each resource that can block a master with an outdated status to the node that has its configuration.
+    """Map each resource that blocks the CRM master to the node that has its configuration.
 
     The resource's state proves nothing: if the CRM fences the node within one round, ``fence`` is never written.
     """
+    if not view.quorate or manager_state(view) is not ManagerState.SILENT:
+        return {}
     master = view.manager.master_node if view.manager else None
     if not any(node.name == master and node.member and not stopped_units(node, CRM) for node in view.lrms):
         return {}

@@ -13,6 +13,7 @@ from pvefleet.cluster.quorum.state import corosync_findings, quorum_findings, qu
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.ha.blocked_recovery import blocking_resources
 from pvefleet.ha.migration_loops import migration_loop_findings
 from pvefleet.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary, RuleKind
 from pvefleet.ha.report_rows import group_rows, manager_row, node_rows, rule_rows, service_rows, summarize_ha
@@ -29,7 +30,7 @@ def ha_report(facts: ClusterFacts) -> HaReport:
     judged = evaluate_rules(view)
     services = service_rows(facts, view, judged)
     findings = [*_underlying_findings(facts, members), *_all_ha_findings(facts, members, view, judged, services)]
-    last, journal_nodes = _last_failover(facts)
+    last, journal_nodes = _last_failover(facts, view)
     return HaReport(
         **common_fields(facts, findings),
         quorum=quorum_row(facts, members),
@@ -130,7 +131,7 @@ def _underlying_findings(facts: ClusterFacts, members: Membership) -> list[Findi
     ]
 
 
-def _last_failover(facts: ClusterFacts) -> tuple[FailoverRow | None, tuple[str, ...]]:
+def _last_failover(facts: ClusterFacts, view: HaModel) -> tuple[FailoverRow | None, tuple[str, ...]]:
     """Return the last failover in any node's journal, and the nodes that were searched. The master can change."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
     failovers_by_node = {
@@ -138,13 +139,16 @@ def _last_failover(facts: ClusterFacts) -> tuple[FailoverRow | None, tuple[str, 
         for node in facts.responding_nodes
         if node.ha and node.ha.failovers and node.ha.failovers.value is not None
     }
+    # The CRM logs a recovery before the attempt, which fails for a blocking resource.
+    blocking = blocking_resources(view)
     last = max(
-        (failover for failovers in failovers_by_node.values() for failover in failovers),
+        (entry for failovers in failovers_by_node.values() for entry in failovers if entry.sid not in blocking),
         key=lambda failover: failover.at,
         default=None,
     )
     if last is None:
-        return None, tuple(failovers_by_node)
+        # Only the latest entries are read, so failed attempts can hide an earlier failover.
+        return None, () if any(failovers_by_node.values()) else tuple(failovers_by_node)
     at = datetime.fromtimestamp(int(last.at), tz=UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     row = FailoverRow(at, last.sid, aliases.get(last.source, last.source), aliases.get(last.target, last.target))
     return row, tuple(failovers_by_node)

@@ -20,6 +20,7 @@ from pvefleet.ha.recover import RecoverGuest
 from pvefleet.ha.recover_diagnosis import READS, StuckResource, diagnose_resource, stuck_reasons
 from pvefleet.ha.recover_methods import REMOVE, recovery_methods
 from pvefleet.ha.recover_report import HaRecoveryMethod, RecoverReport
+from pvefleet.ha.status_findings import manager_findings
 
 _RUNS = {GuestState.RUNNING: True, GuestState.STOPPED: False}
 
@@ -55,10 +56,12 @@ def _report(
         seconds=guest_journal.JOURNAL_TIMEOUT,
     )
     journal_texts = {journal.node: journal.value.text for journal in journals if journal.value}
+    findings = [
+        *manager_findings(facts, resource.ha, facts.cluster or facts.here or "cluster"),
+        *unreachable_node_findings(facts, membership(facts)),
+    ]
     # A node that is down is often the reason for running this command, so it must not affect the exit code.
-    report_fields: Any = common_fields(facts, unreachable_node_findings(facts, membership(facts))) | {
-        "exit_code": ExitCode.OK
-    }
+    report_fields: Any = common_fields(facts, findings) | {"exit_code": ExitCode.OK}
     return RecoverReport(
         **report_fields,
         guest=resource.label,

@@ -8,6 +8,7 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.program import PROGRAM
+from pvefleet.findings.ha import NO_CRM_MASTER
 from pvefleet.ha.recover_report import RecoverReport
 from pvefleet.views.console import console as console_on
 from pvefleet.views.console import indented
@@ -22,7 +23,9 @@ _INDENT = 9
 
 def print_recover(report: RecoverReport, console: Console) -> None:
     """Print the guest, the known causes, and each recovery method with its impact and command."""
-    state = Text(f"HA state {report.state}" if report.state else "not managed yet", "bad" if report.ways else "good")
+    is_outdated = any(finding.code == NO_CRM_MASTER.code for finding in report.findings)
+    style = "bad" if report.ways or is_outdated else "good"
+    state = Text(f"HA state {report.state}" if report.state else "not managed yet", style)
     lines = [("Guest", Text.assemble(report.guest, ": ", state, f"; {_RUNS[report.running]} on {report.node}"))]
     lines += [("Cause" if index == 0 else "", Text(reason)) for index, reason in enumerate(report.reasons)]
     print_heading(report, lines, console)
@@ -31,7 +34,9 @@ def print_recover(report: RecoverReport, console: Console) -> None:
         for line in report.journal:
             console.print(Text(line, "unseen"))
     console.print()
-    if report.state == "fence":
+    if is_outdated:
+        console.print(Text("This HA state may be outdated. HA recovers nothing without an active CRM master.", "bad"))
+    elif report.state == "fence":
         console.print(Text(f"HA has not recovered the resource yet. Check the progress: {PROGRAM} ha.status"))
     elif not report.ways:
         console.print(Text("The HA resource is not in error or recovery state. There is nothing to recover.", "good"))

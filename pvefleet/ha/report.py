@@ -309,7 +309,7 @@ class HaReport(ClusterReport):
         summary: a one-line summary of HA.
         manager: the CRM master.
         last_failover: the last recovery in the CRM journals; None if they contain none.
-        failovers_seen: the nodes whose journals were searched for recoveries.
+        failovers_seen: the nodes whose journals were searched for recoveries; empty if only failed attempts were found.
         groups, services, rules, nodes: one row for each group, HA resource, rule and node.
     """
 

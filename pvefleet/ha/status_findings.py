@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
-from pvefleet.core.advice import Fix
+from pvefleet.core.advice import Fix, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -46,6 +46,7 @@ MIGRATION_SECONDS = 1800.0
 _SETTLED = frozenset({"started", "request_stop", "stopped", "freeze"})
 """The states in which the CRM's node for a resource should match the location of the guest's configuration file."""
 _LEAVING_MODES = frozenset({"restart", "shutdown"})
+_UNBLOCK_FIRST = (remark(f"The CRM is blocked. Follow the fix of {NO_CRM_MASTER.code}"),)
 
 
 def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterator[Finding]:
@@ -183,6 +184,7 @@ def resource_findings(
     """
     exit_codes = {result.uid: result.exit_code for lrm in view.lrms if lrm.status for result in lrm.status.results}
     rules = {evaluation.constraint.key: evaluation.constraint for evaluation in evaluations}
+    fix = _UNBLOCK_FIRST if blocking_resources(view) else ()
     waiting: dict[str, list[str]] = defaultdict(list)
     frozen: dict[str, list[str]] = defaultdict(list)
     for row in services:
@@ -207,8 +209,8 @@ def resource_findings(
             yield HA_MIGRATION_TOO_LONG.finding(
                 row.sid, message, node=row.node or view.source_node, guest=row.vmid or ""
             )
-        yield from _missing_guest_findings(view, row)
-    yield from _fencing_findings(view, waiting)
+        yield from _missing_guest_findings(view, row, fix)
+    yield from _fencing_findings(view, waiting, fix)
     yield from _frozen_findings(view, frozen)
     ignored = [row.sid for row in services if row.requested == "ignored"]
     if ignored and not is_disarmed_by_stopping(view):
@@ -244,7 +246,7 @@ def _describe_targets(view: HaModel, rule: Constraint) -> list[str]:
     return [node if available is None or node in available else f"{node} (not available)" for node in nodes]
 
 
-def _missing_guest_findings(view: HaModel, row: HaServiceRow) -> Iterator[Finding]:
+def _missing_guest_findings(view: HaModel, row: HaServiceRow, wrong_node_fix: Fix) -> Iterator[Finding]:
     if row.requested is None or row.vmid is None or view.guests is None:
         return
     owner = view.owner(row.vmid)
@@ -256,14 +258,14 @@ def _missing_guest_findings(view: HaModel, row: HaServiceRow) -> Iterator[Findin
         yield HA_GUEST_MISSING.finding(row.sid, message, node=view.source_node)
     elif owner and row.crm_state in _SETTLED and owner[0] != row.node:
         message = _wrong_node_text(row.sid, owner[0], row.node)
-        yield HA_GUEST_ON_WRONG_NODE.finding(row.sid, message, node=view.source_node)
+        yield HA_GUEST_ON_WRONG_NODE.finding(row.sid, message, fix=wrong_node_fix, node=view.source_node)
 
 
 def _wrong_node_text(sid: str, owner: str, crm_node: str | None) -> str:
     return f"the configuration file of {sid} is on {owner}, but the CRM expects the guest on {crm_node}"
 
 
-def _fencing_findings(view: HaModel, waiting: Mapping[str, list[str]]) -> Iterator[Finding]:
+def _fencing_findings(view: HaModel, waiting: Mapping[str, list[str]], fix: Fix) -> Iterator[Finding]:
     ages = {lrm.name: lrm.age for lrm in view.lrms}
     for node, sids in waiting.items():
         age = ages.get(node)
@@ -271,7 +273,7 @@ def _fencing_findings(view: HaModel, waiting: Mapping[str, list[str]]) -> Iterat
         age_note = "" if age is None else f" (unresponsive for {age:.0f} s)"
         progress = "has still not been fenced" if late else "is being fenced"
         message = f"{node}{age_note} {progress}; its HA resources are waiting for recovery"
-        yield (FENCING_OVERDUE if late else HA_FAILOVER_IN_PROGRESS).finding(node, message, sids)
+        yield (FENCING_OVERDUE if late else HA_FAILOVER_IN_PROGRESS).finding(node, message, sids, fix=fix)
 
 
 def _frozen_findings(view: HaModel, frozen: Mapping[str, list[str]]) -> Iterator[Finding]:

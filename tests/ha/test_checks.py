@@ -165,3 +165,19 @@ def test_a_guest_that_has_left_a_fenced_node_is_named_as_the_cause_of_a_blocked_
 
     changes = [command for finding in findings for command in finding.commands if command.startswith("ha-manager")]
     assert changes == [f"ha-manager set vm:200 --state {value}" for value in ("ignored", wanted) if blocks]
+
+
+@pytest.mark.parametrize(("state", "code"), [("fence", "HAV-W-0012"), ("started", "HAV-W-0015")])
+def test_the_symptoms_of_a_blocked_crm_refer_to_its_repair(state: str, code: str) -> None:
+    world = make_ha_world()
+    add("vm:200", "pve02", on="pve03", state=state)(world)
+    crm_status_age(90)(world)
+    attempt = "1794990000.0 pve01 pve-ha-crm[9]: recover service 'vm:200' from fenced node 'pve02' to node 'pve01'\n"
+    world.journal["pve01"] = attempt
+
+    report = ha_report(world.ha_facts())
+
+    (symptom,) = (finding for finding in report.findings if finding.code == code)
+    assert "HAV-E-0001" in symptom.fix
+    assert symptom.commands == ()
+    assert (report.last_failover, report.failovers_seen) == (None, ())

@@ -310,3 +310,19 @@ def test_ha_recover_is_refused_while_ha_is_disarmed_or_no_crm_is_active(tmp_path
             stage = stage_with_ha_error(tmp_path / f"{index}-{method}")
             inject_fault(stage.world)
             assert why in plan(stage, method).refusals[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state", ["migrate", "fence"])
+def test_ha_recover_prints_the_repair_for_a_blocked_crm(tmp_path: Path, state: str) -> None:
+    world = World(3, storages=ALL_STORAGES)
+    world.vm(100, "pve03", SHARED_DISK_CONFIG, status="running")
+    world.add("vm:100", "pve02", state=state, exists=False)
+    world.die("pve02", seconds=400)
+    world.ha.manager_age = 90
+    fleet, out = fleet_for_stage(Stage(tmp_path, world), tmp_path / "state"), io.StringIO()
+
+    present(recover_resource(fleet, "100", way="", options=ChangeOptions()), out=out, width=80)
+
+    assert "ha-manager set vm:100 --state ignored" in out.getvalue()
+    assert "nothing to recover" not in out.getvalue()
