@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import time
+import traceback
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -159,7 +160,9 @@ class _Run:
     def _recording_errors(self, label: str) -> Iterator[None]:
         try:
             yield
-        except (BenchError, LabError, TimeoutError, subprocess.TimeoutExpired) as error:
+        except Exception as error:  # One faulty benchmark must not discard the results of hours.
+            if not isinstance(error, BenchError | LabError):
+                traceback.print_exc()
             self._plan.report(f"{label}: {error}")
             self.problems.append(f"{label}: {error}")
 
