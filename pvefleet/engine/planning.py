@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from pvefleet.cluster import identity
 from pvefleet.cluster.advice.cautions import with_caution
@@ -21,6 +21,7 @@ from pvefleet.engine import lease_storage, split_brain
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
+from pvefleet.engine.run_context import Clock
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.runs.storage import RUN_STORAGE
@@ -35,6 +36,7 @@ _RETRY_TIMEOUT = 4.0
 _RETRY_DELAY = 0.5
 _UNREAD = (REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD)
 _UNREAD_OR_FAILED = (*SLOW_SOURCE_CODES, MIGRATION_FACTS_UNREAD)
+_Decision = TypeVar("_Decision")
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,13 +95,39 @@ def plan_with_retry(
     procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept], poller: Poller
 ) -> Planned:
     """Plan from *facts*. While the plan is refused only for transient reasons, poll and retry for a few seconds."""
-    time = poller.context.time
+    return decide_with_retry(
+        lambda latest: plan(procedure, latest, accepts),
+        facts,
+        lambda: poller.poll(plan_reads(procedure)),
+        poller.context.time,
+        is_transient=lambda planned: planned.refusal_is_transient,
+    )
+
+
+def decide_with_retry(
+    decide: Callable[[ClusterFacts], _Decision],
+    facts: ClusterFacts,
+    poll: Callable[[], ClusterFacts],
+    time: Clock,
+    is_transient: Callable[[_Decision], bool] = lambda _: False,
+) -> _Decision:
+    """Decide from *facts*. Poll and retry for a few seconds after a transient result, or a refusal with a timeout."""
     end = time.monotonic() + _RETRY_TIMEOUT
-    planned = plan(procedure, facts, accepts)
-    while planned.refusal_is_transient and time.monotonic() < end:
+    while True:
+        try:
+            decision = decide(facts)
+        except Refused:
+            if not _has_timeout(facts) or time.monotonic() >= end:
+                raise
+        else:
+            if not is_transient(decision) or time.monotonic() >= end:
+                return decision
         time.pause(_RETRY_DELAY)
-        planned = plan(procedure, poller.poll(plan_reads(procedure)), accepts)
-    return planned
+        facts = poll()
+
+
+def _has_timeout(facts: ClusterFacts) -> bool:
+    return any(seen.kind is ProblemKind.TIMED_OUT for node in facts.nodes for seen in observations_in(node))
 
 
 def _assess(
@@ -149,7 +177,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     transient = any(finding.code in {*_UNREAD, IMPORT_PENDING.code} for finding in risks.blocking)
     lacks_premise = refusals and premise is None and not risks.blocking
     if lacks_premise or any(finding.code in _UNREAD_OR_FAILED for finding in risks.blocking):
-        transient |= any(seen.kind is ProblemKind.TIMED_OUT for node in facts.nodes for seen in observations_in(node))
+        transient |= _has_timeout(facts)
     if not refusals:
         blocked = _blocked_first_steps(lanes, facts)
         # If the lanes are independent, a lane that cannot start does not block the others.

@@ -7,14 +7,17 @@ from pathlib import Path
 import pytest
 
 from pvefleet.certificates.renew_certificates import RenewCertificates
+from pvefleet.core.errors import Refused
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning
 from pvefleet.engine.poller import Poller
 from pvefleet.maintenance.drain_node import Drain
+from pvefleet.recovery.node_restore.procedure import RestoreNode
 from tests.support.certificate_stage import make_certificate_stage
 from tests.support.drain_stage import make_drain_stage
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.node_restore_stage import NODE, stage_with_held_guest
 
 
 @pytest.fixture
@@ -80,3 +83,31 @@ def test_planning_polls_a_target_again_after_a_timeout(
 
     assert any("FOV-W-0026" in refusal for refusal in planning.plan(procedure, first, ()).report.refusals)
     assert bool(planning.plan_with_retry(procedure, first, (), poller).report.refusals) is is_refused
+
+
+def plan_with_unread_state(stage: Stage, exit_code: int) -> planning.Planned:
+    """Plan a procedure whose pre-checks raise Refused if its source is unread."""
+    stage.world[NODE].overrides["restore-state"] = (exit_code, "", "")
+    procedure, poller = RestoreNode(NODE), Poller(stage.process("one").run_context())
+    return planning.plan_with_retry(procedure, poller.poll(procedure.reads), (), poller)
+
+
+def test_planning_polls_again_if_a_timeout_has_prevented_the_pre_checks(tmp_path: Path) -> None:
+    stage = stage_with_held_guest(tmp_path / "stage")
+    stage.call_later(1.0, stage.world[NODE].overrides.clear)
+
+    report = plan_with_unread_state(stage, 124).report
+
+    assert report.steps
+    assert report.refusals == ()
+
+
+@pytest.mark.parametrize(("exit_code", "seconds"), [(124, 4), (1, 0)], ids=["timeout", "error"])
+def test_planning_refuses_if_the_pre_checks_stay_impossible(tmp_path: Path, exit_code: int, seconds: int) -> None:
+    stage = stage_with_held_guest(tmp_path / "stage")
+    started = stage.now
+
+    with pytest.raises(Refused, match="could not be read"):
+        plan_with_unread_state(stage, exit_code)
+
+    assert stage.now - started == pytest.approx(seconds, abs=0.1)

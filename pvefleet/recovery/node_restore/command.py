@@ -6,6 +6,7 @@ import io
 import tarfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from pvefleet.access.trust.command import additional_keys
@@ -17,6 +18,7 @@ from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Severity
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import SINGLE_READ, run_script
+from pvefleet.engine.planning import decide_with_retry
 from pvefleet.evidence.checks import signs_of_life
 from pvefleet.evidence.command import gather_evidence, parse_off_statements
 from pvefleet.failover.command import listed_node
@@ -98,13 +100,13 @@ class _Restore(RepeatedChange):
     procedure: RestoreNode
 
     def run(self, fleet: Fleet, options: ChangeOptions) -> Any:
-        facts = read_without_evidence(fleet, RestoreNode.reads)
-        situation = self.procedure.situation(facts)
+        poll = partial(read_without_evidence, fleet, RestoreNode.reads)
+        situation = decide_with_retry(self.procedure.situation, poll(), poll, fleet.environment)
         if situation.mode is Mode.FINISH:
             return run_change(fleet, self.procedure, options)
         inputs = _read_inputs(fleet, situation)
         procedure = replace(self.procedure, inputs=inputs, confirmed_off=tuple(sorted(inputs.powered_off)))
-        is_refused = any(finding.severity is Severity.CRITICAL for finding in procedure.findings(facts))
+        is_refused = any(finding.severity is Severity.CRITICAL for finding in procedure.findings(situation.facts))
         if options.plan or is_refused or fleet.inventory is None or situation.host is None:
             return run_change(fleet, procedure, options)
         keys = [
