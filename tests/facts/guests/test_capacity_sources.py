@@ -31,7 +31,7 @@ def test_capacity_source_reports_the_memory_and_cpu_count_of_the_test_host() -> 
     total = int(Path("/proc/meminfo").read_text().split()[1]) * 1024
     assert resources.memory == total
     assert 0 < resources.free <= total
-    assert resources.cpus == len(os.sched_getaffinity(0))
+    assert resources.cpus == os.cpu_count()
 
 
 def test_zfs_arc_above_its_minimum_size_counts_as_free_memory() -> None:
