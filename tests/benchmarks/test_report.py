@@ -140,10 +140,11 @@ def test_partial_benchmark_run_prints_its_summary_and_leaves_the_page_unchanged(
     assert page.read_text() == before
 
 
+@pytest.mark.parametrize("error", [BenchError, ValueError])
 def test_benchmark_run_saves_the_other_results_if_one_benchmark_fails(
-    page: Path, monkeypatch: pytest.MonkeyPatch
+    page: Path, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
 ) -> None:
-    monkeypatch.setattr(run, "WITH_OWN_LABS", {"membership": Mock(side_effect=BenchError("no lab"))})
+    monkeypatch.setattr(run, "WITH_OWN_LABS", {"membership": Mock(side_effect=error("no lab"))})
     with pytest.raises(BenchError, match="membership: no lab"):
         run.main()
     assert {"| drain | native | 0.33 | 2 | 6 | 3 |", "- membership: no lab"} <= set(page.read_text().splitlines())
