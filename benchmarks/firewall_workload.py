@@ -13,17 +13,18 @@ from importlib import import_module
 from ipaddress import IPv4Address
 
 from tests.support.host_network import ENABLED, set_firewall
-from tests.support.in_memory.world import World
 
 try:
     from pvefleet.diagnosis.host_health.firewall import firewall_findings
     from pvefleet.facts.host.firewall import FIREWALL
     from pvefleet.facts.host.network import NETWORK
+    from tests.support.in_memory.world import World
 except ModuleNotFoundError:
     # The modules had these names in release 0.3.0.
     firewall_findings = import_module("pvefleet.host.firewall").firewall_findings
     FIREWALL = import_module("pvefleet.facts.firewall").FIREWALL
     NETWORK = import_module("pvefleet.facts.network").NETWORK
+    World = import_module("tests.support.world").World
 
 WORKSTATION = "198.51.100.7"
 _RULES = "[RULES]\nIN REJECT -source +blocked\nIN ACCEPT -p tcp -dport 8006\nIN SSH(ACCEPT)\n"
