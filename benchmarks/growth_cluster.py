@@ -18,6 +18,7 @@ from invoke import Config, Exit
 from fabfile import ns
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.context import FleetContext
+from pvefleet.cluster_power.emergency import hand_over_command
 from pvefleet.core.inventory import SnapshotPolicy
 from tests.support.drain_stage import make_empty_world, with_storages
 from tests.support.failover_stage import make_proof
@@ -139,12 +140,24 @@ class GrowthCluster:
         fleet = replace(self._fleet, is_for_report=task.records)
         if task.takes_node_argument and (node := arguments.get("node")):
             fleet = replace(fleet, targets=tuple(entry for entry in fleet.entries if entry.name == node), named=True)
-        with redirect_stdout(output), redirect_stderr(output), patch.object(sys, "argv", ["fab", *tokens]), _evidence():
+        with (
+            redirect_stdout(output),
+            redirect_stderr(output),
+            patch.object(sys, "argv", ["fab", *tokens]),
+            patch.object(hand_over_command, "start_in_background", _run_in_foreground),
+            _evidence(),
+        ):
             try:
                 code = int(task(FleetContext(Config(lazy=True), fleet, commands), **arguments))
             except Exit as error:
                 code = error.code
         return code, output.getvalue()
+
+
+def _run_in_foreground(poll: Callable[[], object]) -> Callable[[], object]:
+    """Finish *poll* first. A timeout on the simulated clock would expire before a real thread has read its node."""
+    result = poll()
+    return lambda: result
 
 
 def _evidence() -> ExitStack:
