@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
+from tests.support.labs import mark_lab_for_replacement
 from tests.support.waiting import wait_for_script
 from tests.system.conftest import Operator
 
@@ -65,11 +66,12 @@ def read_timestamp(lab: Lab, node: str, file: str) -> float:
 
 
 @pytest.fixture
-def six_guests(lab: Lab) -> Iterator[Lab]:
+def six_guests(lab: Lab) -> Lab:
     """A lab with six running, replicated and writing guests, three of them on pve02.
 
-    The cleanup expects the guests to have failed back.
+    The lab is replaced afterwards, because other tests would find the replicas and the replication snapshots.
     """
+    mark_lab_for_replacement()
     run_script(lab, "pve03", "pct migrate 102 pve02 --restart")
     for vmid in JOBS:
         home, target = OTHERS.get(vmid, ("pve02", LOST.get(vmid, "")))
@@ -85,23 +87,7 @@ def six_guests(lab: Lab) -> Iterator[Lab]:
         assert lab.exec(node, ["sh", "-c", WRITER, "write", *map(disk, local_vmids)])[0] == 0
         # Wait for the first write, because an earlier replica would contain no timestamp.
         wait_for_script(lab, node, " && ".join(f"head -c 20 {disk(vmid)} | grep -q ." for vmid in local_vmids))
-    yield lab
-    lab.restore()
-    for node in lab.names:
-        lab.exec(node, ["rm", "-f", "/run/writing"])
-    lab.exec("pve02", ["sh", "-c", "for id in 101 104; do qm stop $id; qm set $id --delete onboot; done"])
-    lab.exec("pve02", ["sh", "-c", f"qm set 104 --delete ide2; rm -f {MEDIUM}"])
-    lab.exec(
-        "pve02",
-        [
-            "sh",
-            "-c",
-            f"sed /^onboot/d {CONTAINER} >/tmp/102 && cat /tmp/102 >{CONTAINER}; pct migrate 102 pve03 --restart",
-        ],
-    )
-    lab.exec("pve02", ["sh", "-c", "zfs list -H -o name -d 1 rpool/data | grep salvage- | xargs -n1 zfs destroy -r"])
-    for vmid in JOBS:
-        lab.exec("pve01", ["pvesr", "delete", f"{vmid}-0", "--force", "1"])
+    return lab
 
 
 @pytest.mark.story("guest.failover", "guest.salvage", "guest.failback")
