@@ -132,6 +132,14 @@ class Manager:
                 self.log(f"removing stale service '{sid}' (no config)")
                 del self.services[sid]
 
+    def follow_moved_guests(self) -> None:
+        """Take each resource's node from the location of its guest's configuration."""
+        for sid, service in sorted(self.services.items()):
+            owner = self._inputs.resources.get(sid, {}).get("node")
+            if owner not in (None, service["node"]):
+                self.log(f"service '{sid}': updating node '{service['node']}' => '{owner}' (changed while disarmed)")
+                service["node"] = owner
+
     def _advance_disarm(self, modes: Mapping[str, str]) -> None:
         """Advance the disarming: freeze the resources in freeze mode, and finish when every online LRM has disarmed."""
         assert self.disarm is not None
@@ -469,4 +477,6 @@ def _apply_arm(manager: Manager, line: str) -> None:
         manager.log("ignoring arm-ha command - HA stack is not disarmed")
         return
     manager.log(f"got crm command: {line}")
+    if manager.disarm["mode"] == "ignore":
+        manager.follow_moved_guests()
     del manager.status["disarm"]

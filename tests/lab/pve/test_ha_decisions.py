@@ -261,6 +261,22 @@ def test_disarm_ha_freezes_resources_and_closes_all_watchdogs_until_arm_ha(clust
     assert cluster.machines["pve01"].watchdog
 
 
+@pytest.mark.parametrize(("mode", "node"), [("ignore", "pve03"), ("freeze", "pve01")])
+def test_arm_ha_follows_a_manually_moved_guest_only_after_the_mode_ignore(
+    cluster: Cluster, mode: str, node: str
+) -> None:
+    cluster.orders.append(f"disarm-ha {mode}")
+    cluster.run(60)
+    cluster.machines["pve01"].running.clear()
+    cluster.owners["vm:100"] = "pve03"
+
+    cluster.orders.append("arm-ha")
+    cluster.run(20)
+
+    assert cluster.manager.disarm is None
+    assert cluster.place("vm:100") == node
+
+
 def test_disarm_ha_is_deferred_until_a_running_migration_finishes(cluster: Cluster) -> None:
     cluster.orders.append("migrate vm:100 pve03")
     cluster.until("vm:100", "migrate")
