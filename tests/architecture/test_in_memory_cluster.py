@@ -12,6 +12,7 @@ import pytest
 from lab.pve.cfs import CommandError
 from tests.support.in_memory.call import UnknownCommand, Violation
 from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.pools import Volume
 from tests.support.in_memory.world import World
 
 DISK = "rpool/data/vm-100-disk-0"
@@ -81,6 +82,40 @@ def test_replication_over_unreplicated_writes_breaks_an_invariant(stage: Stage) 
     stage.run("pve02", "pvesr schedule-now 100-0")
 
     with pytest.raises(Violation, match="unreplicated data of guest 100 was destroyed"):
+        stage.advance_time(120)
+
+
+def leave_old_disk(stage: Stage, name: str, snapshot: str) -> Volume:
+    """Give pve01 a volume that VM 100 no longer refers to, and request a run of the job."""
+    volume = stage.world.pools.volume("pve01", name)
+    volume.writes = frozenset({1})
+    stage.world.pools.take_snapshot(volume, snapshot, stage.now)
+    stage.run("pve02", "pvesr schedule-now 100-0")
+    return volume
+
+
+@pytest.mark.parametrize(
+    ("name", "snapshot", "is_kept"),
+    [
+        ("vm-100-disk-1", "__replicate_100-0_1__", False),
+        ("vm-100-disk-1", "__replicate_100-1_1__", True),
+        ("salvage-0-vm-100-disk-1", "__replicate_100-0_1__", True),
+    ],
+)
+def test_replication_deletes_an_unreferenced_volume_of_the_guest_that_has_a_snapshot_of_the_job(
+    stage: Stage, name: str, snapshot: str, is_kept: bool
+) -> None:
+    leave_old_disk(stage, name, snapshot)
+
+    stage.advance_time(120)
+
+    assert (f"rpool/data/{name}" in stage.world.pools.volumes["pve01"]) is is_kept
+
+
+def test_deletion_of_a_stale_volume_with_unreplicated_writes_breaks_an_invariant(stage: Stage) -> None:
+    leave_old_disk(stage, "vm-100-disk-1", "__replicate_100-0_1__").writes |= {2}
+
+    with pytest.raises(Violation, match="unreplicated data of guest 100 was destroyed: rpool/data/vm-100-disk-1"):
         stage.advance_time(120)
 
 

@@ -34,6 +34,9 @@ def check_loss(stage: Stage, name: str, dataset: str, *, is_replaced: bool = Fal
     ]
     has_copy = any(dataset in volumes for node, volumes in world.pools.volumes.items() if node != name)
     has_own_writes = volume.writes.difference(*(other.writes for other in others))
+    if world.place(vmid) and dataset not in world.datasets(vmid):
+        # The replica of a disk that the guest has given up holds no unreplicated data.
+        has_own_writes -= world.pools.replicated_writes(volume)
     # A test that does not track the writes gives only their size. Mounting a file system changes that size too.
     if has_own_writes or (volume.written and not volume.writes and volume.files != "unchanged"):
         stage.violate(f"unreplicated data of guest {vmid} was destroyed: {dataset} on {name}")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, count
@@ -23,6 +25,8 @@ if TYPE_CHECKING:
 
 SCHEDULER_SECONDS = 60.0
 """The time between two passes of the scheduler."""
+_VOLUME_NAME = re.compile(r"local-zfs:([\w/-]+)")
+"""A job also replicates the unused volumes, and the volumes that only a snapshot refers to."""
 
 
 def pvesr(call: Call) -> str | None:
@@ -174,13 +178,13 @@ def _send(stage: Stage, job: Job, source: str, started_at: int) -> None:
     disks, replicas = world.disks(job.guest, source), world.disks(job.guest, target)
     prefix = f"__replicate_{job.id}_"
     if job.removal:
-        for dataset in replicas if job.removal == "full" else ():
-            invariants.check_loss(stage, target, dataset)
-            del world.pools.volumes[target][dataset]
+        if job.removal == "full":
+            _delete_stale_volumes(stage, job, wanted=())
         for disk in disks.values():
             disk.snapshots = [snapshot for snapshot in disk.snapshots if not snapshot[0].startswith(prefix)]
         world.replication_jobs = {key: other for key, other in world.replication_jobs.items() if key != job.id}
         return
+    _delete_stale_volumes(stage, job, wanted=_VOLUME_NAME.findall(world.shared.confs[world.place(job.guest)]))
     for dataset in world.datasets(job.guest):
         if dataset not in disks:
             raise CommandError(f"zfs error: cannot open '{dataset}': dataset does not exist")
@@ -194,6 +198,21 @@ def _send(stage: Stage, job: Job, source: str, started_at: int) -> None:
         disk.snapshots = [snapshot for snapshot in disk.snapshots if not snapshot[0].startswith(prefix)]
         world.pools.take_snapshot(disk, f"{prefix}{started_at}__", started_at)
         world.pools.volumes.setdefault(target, {})[dataset] = replace(disk, snapshots=list(disk.snapshots))
+
+
+def _delete_stale_volumes(stage: Stage, job: Job, *, wanted: Collection[str]) -> None:
+    """Free the guest's volumes on the target that have a snapshot of the job, unless their name is in *wanted*.
+
+    ``pvesr prepare-local-job`` does this before every transfer, even if the transfer then fails.
+    """
+    volumes = stage.world.pools.volumes.get(job.target, {})
+    for dataset, volume in list(volumes.items()):
+        parent, _, name = dataset.rpartition("/")
+        if parent != DATA or name in wanted or not re.match(rf"(vm|base|subvol|basevol)-{job.guest}-", name):
+            continue
+        if any(snapshot.startswith(f"__replicate_{job.id}_") for snapshot in volume.names):
+            invariants.check_loss(stage, job.target, dataset)
+            del volumes[dataset]
 
 
 def _can_log_in(world: World, source: str, target: str) -> bool:

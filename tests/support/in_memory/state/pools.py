@@ -86,6 +86,11 @@ class Pools:
         volume.snapshots, volume.written = volume.snapshots[: volume.names.index(name) + 1], 0
         volume.writes, volume.is_damaged = self._contents.get(volume.snapshots[-1][1], (frozenset(), False))
 
+    def replicated_writes(self, volume: Volume) -> frozenset[int]:
+        """Return the writes that the volume's replication snapshots hold."""
+        guids = (guid for name, guid, _ in volume.snapshots if name.startswith("__replicate_"))
+        return frozenset().union(*(self._contents[guid][0] for guid in guids if guid in self._contents))
+
     def origins(self, node: str) -> dict[str, str]:
         """Return where the data of each volume on *node* came from, by the volume's name."""
         volumes = {dataset.rpartition("/")[2]: volume for dataset, volume in self.volumes.get(node, {}).items()}
