@@ -14,6 +14,7 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.quorum.departure import left_membership_at
 from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts
+from pvefleet.cluster.replicas.model import effective_target
 from pvefleet.evidence.last_write import LastWriteBounds, last_write_bounds
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Decision, NotMoved, Risk
@@ -25,7 +26,7 @@ from pvefleet.guests.inventory import Guest, GuestInventory, guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.placement.target_node import TargetNode, target_node
-from pvefleet.guests.replicas.jobs import effective_target, quorate_jobs, quorate_view
+from pvefleet.guests.replicas.jobs import quorate_jobs, quorate_view
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha.rule_request import sid_of

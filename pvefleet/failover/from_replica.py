@@ -11,6 +11,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
+from pvefleet.cluster.replicas.model import ReplicationView, effective_target
+from pvefleet.cluster.replicas.target_only import Pool, pool_of
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine import attempts
@@ -29,10 +31,7 @@ from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.placement.target_node import TargetNode
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import ReplicationView
 from pvefleet.guests.replicas.state import identity_doubt, replica_of
-from pvefleet.guests.replicas.unreplicated import Pool, pool_of
 from pvefleet.guests.steps import gates, guest_lanes, guest_state, start_stop
 from pvefleet.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.guests.steps.guest_state import GuestPromise

@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
+from pvefleet.cluster.replicas.target_only import pool_of
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -20,7 +21,6 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.replicas.state import replication_time_of
-from pvefleet.guests.replicas.unreplicated import pool_of
 from pvefleet.guests.steps import gates, pending_imports
 from pvefleet.guests.steps.import_commands import end_imports_command
 

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from pvefleet.cluster.quorum import expected_votes as expected
+from pvefleet.cluster.replicas.model import ReplicationView
+from pvefleet.cluster.replicas.target_only import Pool, pool_of, target_only_data_in_pools
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.replicas.jobs import quorate_view
-from pvefleet.guests.replicas.model import ReplicationView
 from pvefleet.guests.replicas.state import replication_time_of
-from pvefleet.guests.replicas.unreplicated import Pool, pool_of, target_only_data_in_pools
 from pvefleet.guests.steps.gates import quorate_nodes
 
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 
+from pvefleet.cluster.replicas.target_only import describe_writes
 from pvefleet.evidence.last_write import LastWriteBounds
 from pvefleet.failover.decision import Decision, NotMoved, Rejected, Relocated, Risk
 from pvefleet.findings.failover import (
@@ -30,7 +31,6 @@ from pvefleet.guests.placement.fit import Doubt, Fit, Need
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import TargetNode
 from pvefleet.guests.replicas.state import NO_REPLICA, Replica, identity_doubt, outdated_config_notes, replica_of
-from pvefleet.guests.replicas.unreplicated import describe_writes
 from pvefleet.guests.startup import start_rank
 
 _MAX_REPLICA_LAG = 900

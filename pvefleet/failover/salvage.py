@@ -13,6 +13,15 @@ from functools import partial
 from shlex import quote
 from typing import ClassVar
 
+from pvefleet.cluster.replicas.model import effective_target, has_no_zfs
+from pvefleet.cluster.replicas.target_only import (
+    Pool,
+    describe_writes,
+    pool_of,
+    replicated_datasets,
+    target_only_data_in_pools,
+    unavailable_for_guest,
+)
 from pvefleet.cluster.unreplicated import displaced_guests
 from pvefleet.cluster.verdict import MET, Verdict, is_blocked, unmet
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
@@ -32,18 +41,9 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
-from pvefleet.guests.replicas.jobs import effective_target, quorate_view, require_quorate_view
+from pvefleet.guests.replicas.jobs import quorate_view, require_quorate_view
 from pvefleet.guests.replicas.last_copy import disks_missing_on_owner
-from pvefleet.guests.replicas.model import has_no_zfs
 from pvefleet.guests.replicas.state import replication_time_of
-from pvefleet.guests.replicas.unreplicated import (
-    Pool,
-    describe_writes,
-    pool_of,
-    replicated_datasets,
-    target_only_data_in_pools,
-    unavailable_for_guest,
-)
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.pending_imports import blocking_import_findings, no_import_pending, with_import_gate

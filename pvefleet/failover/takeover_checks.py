@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
+from pvefleet.cluster.replicas.target_only import Pool, pool_of
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster.verdict import failed_permanently as given_up
@@ -16,7 +17,6 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import RUNNING
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.real_state import machine_state
-from pvefleet.guests.replicas.unreplicated import Pool, pool_of
 from pvefleet.guests.steps.gates import (
     OWNERS_DISAGREE,
     TargetedGuest,

@@ -13,9 +13,7 @@ from functools import lru_cache
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.guest_identity import creation_time, registration_time
-from pvefleet.facts.guests.prerequisites import Version, pinned_version
-from pvefleet.guests.cpu_models import required_cpu_flags
-from pvefleet.guests.replicas.coverage import (
+from pvefleet.cluster.replicas.volumes import (
     Volume,
     dataset_of,
     first_volume,
@@ -24,6 +22,8 @@ from pvefleet.guests.replicas.coverage import (
     split_properties,
     volume_of,
 )
+from pvefleet.facts.guests.prerequisites import Version, pinned_version
+from pvefleet.guests.cpu_models import required_cpu_flags
 from pvefleet.guests.startup import Startup, parse_startup
 
 MIB = 2**20

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import FALSE_VALUES, first_volume, is_shared, is_volume, split_properties
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import FREE_SPACE_UNKNOWN, STORAGE_NEARLY_FULL
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replicas.coverage import FALSE_VALUES, first_volume, is_shared, is_volume, split_properties
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.state import bytes_of
 
 RamStates = Mapping[int, tuple[str, int]]

@@ -12,9 +12,13 @@ from dataclasses import dataclass, replace
 
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.rule_conflicts import abbreviate_names
+from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.quorum.state import quorum_row
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import is_shared, local_disks
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -27,12 +31,9 @@ from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
-from pvefleet.guests.replicas.coverage import is_shared, local_disks, steps_before_move
-from pvefleet.guests.replicas.model import replication_view
+from pvefleet.guests.replicas.coverage import steps_before_move
 from pvefleet.ha.estimate import check_target_fit, estimate_placement, guest_size
 from pvefleet.ha.forecast import PredictedOutcome
-from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
-from pvefleet.ha.rule_conflicts import abbreviate_names
 from pvefleet.ha.rule_request import sid_of
 
 _STARTED_STATES = frozenset({None, "enabled", "started"})

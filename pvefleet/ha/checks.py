@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.nodes.health import node_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
@@ -15,7 +16,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.ha.blocked_recovery import blocking_resources
 from pvefleet.ha.migration_loops import migration_loop_findings
-from pvefleet.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary, RuleKind
+from pvefleet.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary
 from pvefleet.ha.report_rows import group_rows, manager_row, node_rows, rule_rows, service_rows, summarize_ha
 from pvefleet.ha.rule_compliance import RuleEvaluation, evaluate_rules
 from pvefleet.ha.rule_findings import group_findings, ha_file_findings, ha_source_findings, rule_findings

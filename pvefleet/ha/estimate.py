@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.ha_placement.node_selection import Capacity, NodeLoads, placement_constraints
 from pvefleet.cluster.releases import CRM_COUNTS_ALL_GUESTS_SINCE, pve_release
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import GuestMove
@@ -19,7 +20,6 @@ from pvefleet.guests.needs import MIB
 from pvefleet.guests.placement.fit import Fit, doubt_findings
 from pvefleet.guests.placement.node_fit import can_migrate, can_recover
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome, simulate_crm
-from pvefleet.ha.node_selection import Capacity, NodeLoads, placement_constraints
 from pvefleet.ha.rule_request import sid_of
 
 BASIC, STATIC = "basic", "static"

@@ -11,7 +11,7 @@ from enum import StrEnum
 
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster.ha_model import HaModel
-from pvefleet.ha.node_selection import (
+from pvefleet.cluster.ha_placement.node_selection import (
     NodeLoads,
     PlacementConstraints,
     PlacementRequest,

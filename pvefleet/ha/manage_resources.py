@@ -8,6 +8,8 @@ from typing import ClassVar
 
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
@@ -30,7 +32,6 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas.coverage import ha_replica_findings
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.snapshot_disks import jobs_of
 from pvefleet.guests.selector import parse
 from pvefleet.guests.steps import guest_state, pending_imports
@@ -38,7 +39,6 @@ from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import impact, resource_steps, rule_steps
 from pvefleet.ha.forced_stop import shutdown_finding
 from pvefleet.ha.resource_steps import DEFAULTS, DISABLED, IGNORED, STARTED, STOPPED, HaSettings, ResourceChange
-from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.ha.rule_steps import RuleChange
 

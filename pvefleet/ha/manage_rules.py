@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.rule_conflicts import abbreviate_names
+from pvefleet.cluster.ha_placement.rules import resolve_rules
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.core.advice import pvefleet_step
@@ -29,8 +31,7 @@ from pvefleet.findings.ha import NODE_PRIORITIES_EQUALIZED, RULE_WITHOUT_NODE, R
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import estimate, impact, rule_steps
 from pvefleet.ha.resource_steps import ha_manager_node
-from pvefleet.ha.rule_compliance import evaluate_rules, resolve_rules
-from pvefleet.ha.rule_conflicts import abbreviate_names
+from pvefleet.ha.rule_compliance import evaluate_rules
 from pvefleet.ha.rule_findings import rule_findings
 from pvefleet.ha.rule_request import RuleRequest, requested_rule
 from pvefleet.ha.rule_settings import RuleSettings, configured_rules, require_rule_support, with_rules

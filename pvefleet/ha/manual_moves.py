@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from pvefleet.cluster.ha_placement.rule_conflicts import abbreviate_names
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -15,7 +16,6 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.placement.fit import Doubt
 from pvefleet.guests.placement.node_fit import can_migrate
 from pvefleet.guests.steps.gates import quorate_nodes
-from pvefleet.ha.rule_conflicts import abbreviate_names
 from pvefleet.ha.rule_request import sid_of
 
 

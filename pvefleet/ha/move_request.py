@@ -9,6 +9,8 @@ from functools import partial
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.rule_conflicts import Constraint, kept_together
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
@@ -31,9 +33,7 @@ from pvefleet.guests.steps.diagnosis import migration_diagnosis
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import crm_commands
 from pvefleet.ha.forced_stop import shutdown_warning
-from pvefleet.ha.report import RuleKind
 from pvefleet.ha.rule_compliance import evaluate_rules
-from pvefleet.ha.rule_conflicts import Constraint, kept_together
 
 MIGRATE, RELOCATE = "migrate", "relocate"
 _GATE_TIMEOUT = 300.0

@@ -8,6 +8,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step
@@ -32,7 +33,6 @@ from pvefleet.ha import crm_commands, impact, rule_steps
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.recover_diagnosis import READS, StuckResource, diagnose_resource, smallest_relaxation
 from pvefleet.ha.recover_methods import KEEP, RESTART, STOP, WIDEN, recovery_methods, relaxation_impact
-from pvefleet.ha.report import RuleKind
 from pvefleet.ha.resource_steps import (
     DISABLED,
     STARTED,

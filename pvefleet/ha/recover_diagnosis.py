@@ -8,6 +8,9 @@ from enum import StrEnum
 
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
+from pvefleet.cluster.ha_placement.rules import resolve_rules
 from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import with_program_name
@@ -27,10 +30,7 @@ from pvefleet.guests.placement.prerequisites import start_obstacles
 from pvefleet.guests.selector import parse
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.forecast import OutcomeKind
-from pvefleet.ha.report import RuleKind
 from pvefleet.ha.resource_steps import HaSettings, settings_of
-from pvefleet.ha.rule_compliance import resolve_rules
-from pvefleet.ha.rule_conflicts import Constraint
 from pvefleet.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.ha.rule_settings import configured_groups, configured_rules, with_group, with_rules
 from pvefleet.ha.rule_steps import RuleChange

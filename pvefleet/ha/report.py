@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+from pvefleet.cluster.ha_placement.rule_kinds import NodePriority, RuleKind
 from pvefleet.cluster.report import ClusterReport, QuorumRow
 
 
@@ -56,19 +57,6 @@ class Compliance(StrEnum):
     """The guest's node is unknown."""
 
 
-class RuleKind(StrEnum):
-    """The type of a placement rule."""
-
-    GROUP = "group"
-    """An HA group, which binds guests to nodes up to Proxmox VE 8."""
-    NODE_AFFINITY = "node-affinity"
-    """Binds guests to nodes."""
-    RESOURCE_AFFINITY = "resource-affinity"
-    """Keeps guests together or apart."""
-    OTHER = "other"
-    """A type that pvefleet does not know."""
-
-
 class Maintenance(StrEnum):
     """The stage of a node's HA maintenance mode."""
 
@@ -80,14 +68,6 @@ class Maintenance(StrEnum):
     DRAINED = "drained"
     """No HA resource remains and the watchdog is closed, so the node cannot fence itself."""
     LEAVING = "leaving"
-
-
-@dataclass(frozen=True, slots=True)
-class NodePriority:
-    """A node in a rule or group. A higher priority is preferred; an unset priority counts as 0."""
-
-    node: str
-    priority: int
 
 
 @dataclass(frozen=True, slots=True)

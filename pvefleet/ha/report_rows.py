@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.ha.report import (
     Compliance,
@@ -21,7 +22,6 @@ from pvefleet.ha.report import (
     Maintenance,
     ManagerState,
     Placement,
-    RuleKind,
     StateCount,
 )
 from pvefleet.ha.rule_compliance import RuleEvaluation, worst_compliance

@@ -11,14 +11,17 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.ha_placement.rule_conflicts import (
+    Constraint,
+    abbreviate_names,
+)
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
+from pvefleet.cluster.ha_placement.rules import resolve_rules
 from pvefleet.core.program import NAME
-from pvefleet.ha.report import Compliance, NodePriority, Placement, RuleKind
-from pvefleet.ha.rule_conflicts import Constraint, RuleKey, abbreviate_names, companions_of_rules, find_rule_conflicts
+from pvefleet.ha.report import Compliance, Placement
 
 _OCCUPYING_STATES = frozenset({"started", "request_stop", "freeze", "error", "migrate", "relocate"})
 """The CRM states in which a resource occupies a node. In ``fence`` and ``recovery`` it occupies none."""
-_KINDS = frozenset({RuleKind.NODE_AFFINITY, RuleKind.RESOURCE_AFFINITY})
-_AFFINITY = {"positive": True, "negative": False, None: True}
 _WORST_FIRST = (
     Compliance.VIOLATED,
     Compliance.UNKNOWN,
@@ -56,82 +59,10 @@ def worst_compliance(verdicts: Iterable[Compliance]) -> Compliance | None:
     return next((verdict for verdict in _WORST_FIRST if verdict in present), None)
 
 
-def all_constraints(view: HaModel) -> tuple[Constraint, ...]:
-    """Return the groups, then the rules, in the order of their files."""
-    members: dict[str, list[str]] = defaultdict(list)
-    for resource in (view.resources or {}).values():
-        if resource.group:
-            members[resource.group].append(resource.sid)
-    groups = [
-        Constraint(
-            name=group.name,
-            kind=RuleKind.GROUP,
-            type="group",
-            resources=tuple(members[group.name]),
-            nodes=_sorted_priorities(group.nodes),
-            strict=group.restricted,
-            positive=True,
-            affinity=None,
-            disabled=False,
-            failback=not group.nofailback,
-            comment=group.comment,
-        )
-        for group in (view.groups or {}).values()
-    ]
-    rules = [
-        Constraint(
-            name=rule.id,
-            kind=RuleKind(rule.type) if rule.type in _KINDS else RuleKind.OTHER,
-            type=rule.type,
-            resources=rule.resources,
-            nodes=_sorted_priorities(rule.nodes),
-            strict=rule.strict or rule.type == RuleKind.RESOURCE_AFFINITY,
-            positive=_AFFINITY.get(rule.affinity),
-            affinity=rule.affinity,
-            disabled=rule.disabled,
-            failback=None,
-            comment=rule.comment,
-        )
-        for rule in view.rules or ()
-    ]
-    return (*groups, *rules)
-
-
-def _sorted_priorities(nodes: Iterable[tuple[str, int | None]]) -> tuple[NodePriority, ...]:
-    priorities = [NodePriority(node, priority or 0) for node, priority in nodes]
-    return tuple(sorted(priorities, key=lambda entry: (-entry.priority, entry.node)))
-
-
 def evaluate_rules(view: HaModel) -> tuple[RuleEvaluation, ...]:
     """Evaluate every group and rule."""
     all_rules, dropped, bound = resolve_rules(view)
     return tuple(_evaluate_rule(view, rule, dropped.get(rule.key, ()), bound.get(rule.key, {})) for rule in all_rules)
-
-
-def allowed_nodes_by_sid(view: HaModel) -> Mapping[str, frozenset[str]]:
-    """Map each resource that a strict rule or restricted group applies to, by ID, to the nodes where it may run."""
-    allowed: dict[str, frozenset[str]] = {}
-    all_rules, _, bound = resolve_rules(view)
-    for rule in all_rules:
-        if rule.key in bound and rule.strict and rule.kind in (RuleKind.GROUP, RuleKind.NODE_AFFINITY):
-            allowed |= dict.fromkeys((*rule.resources, *bound[rule.key]), rule.target_nodes(view.nodes))
-    return allowed
-
-
-def resolve_rules(
-    view: HaModel,
-) -> tuple[tuple[Constraint, ...], Mapping[RuleKey, tuple[str, ...]], Mapping[RuleKey, Mapping[str, str]]]:
-    """Return all rules and groups, the conflicts of those that the CRM drops, and the companions of the active ones."""
-    all_rules = all_constraints(view)
-    if view.master_uses_rules is False:
-        # An old CRM does not support rules. A new CRM converts groups into rules when it reads them.
-        return all_rules, {}, {rule.key: {} for rule in all_rules if rule.kind is RuleKind.GROUP}
-    dropped = find_rule_conflicts(all_rules, view.node_states or None)
-    return (
-        all_rules,
-        dropped,
-        companions_of_rules([rule for rule in all_rules if not rule.disabled and rule.key not in dropped]),
-    )
 
 
 def _evaluate_rule(

@@ -7,6 +7,8 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.core.finding import Finding
@@ -27,9 +29,8 @@ from pvefleet.findings.ha import (
     RULE_WITHOUT_NODE,
     RULES_WITH_PVE8_NODE,
 )
-from pvefleet.ha.report import Compliance, RuleKind
+from pvefleet.ha.report import Compliance
 from pvefleet.ha.rule_compliance import RuleEvaluation
-from pvefleet.ha.rule_conflicts import Constraint
 
 
 def rule_findings(view: HaModel, evaluations: Sequence[RuleEvaluation], members: Membership) -> Iterator[Finding]:

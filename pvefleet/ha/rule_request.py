@@ -10,6 +10,8 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 
 from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
+from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import NEGATIVE_RULES_SINCE, pve_release
 from pvefleet.core.advice import pvefleet_step
@@ -22,8 +24,6 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import Selector, TermKind, parse
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
-from pvefleet.ha.report import RuleKind
-from pvefleet.ha.rule_compliance import all_constraints
 from pvefleet.ha.rule_settings import NEGATIVE, RuleSettings
 
 

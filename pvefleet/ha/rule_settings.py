@@ -8,12 +8,12 @@ from dataclasses import dataclass, replace
 from parsers.ha_groups_cfg import HaGroup
 from parsers.ha_rules_cfg import HaRule
 from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.ha.report import RuleKind
 
 POSITIVE, NEGATIVE = "positive", "negative"
 

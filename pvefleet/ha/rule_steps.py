@@ -8,6 +8,8 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
+from pvefleet.cluster.ha_placement.rules import resolve_rules
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
@@ -18,8 +20,6 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.steps.guest_state import GuestPromise, verification_step
-from pvefleet.ha.report import RuleKind
-from pvefleet.ha.rule_compliance import resolve_rules
 from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE, RuleSettings, configured_groups, configured_rules, with_rules
 
 READS = frozenset({HA})

@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -18,12 +20,10 @@ from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.real_state_findings import stopped_ha_guest_findings
 from pvefleet.guests.replicas.coverage import coverage_findings
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.selector import ALL_GUESTS, parse
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.report import HaReport
-from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.ha.status_selection import limit_to_guests
 
 _GUEST_SECTIONS = (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG)

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
+from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
 from pvefleet.core.advice import Fix, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -37,7 +38,6 @@ from pvefleet.ha.blocked_recovery import blocking_resources, unblocking_steps
 from pvefleet.ha.report import HaNodeRow, HaServiceRow, Maintenance, ManagerState
 from pvefleet.ha.report_rows import guest_exists, manager_state, node_rows
 from pvefleet.ha.rule_compliance import RuleEvaluation
-from pvefleet.ha.rule_conflicts import Constraint
 from pvefleet.ha.stopped_services import CRM, LRM, WATCHDOG_MUX, start_services_fix, stopped_units
 
 FENCE_SECONDS = 200.0

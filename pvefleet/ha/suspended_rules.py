@@ -13,12 +13,12 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 
 from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
+from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.core.advice import pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import RULE_SUSPENDED
-from pvefleet.ha.report import RuleKind
-from pvefleet.ha.rule_compliance import all_constraints
 
 _MARKER = re.compile(r"\[(suspended|unrestricted) by pvefleet for ([^\s\]]+)\] ?(.*)", re.DOTALL)
 """A stored format: the drained node's name in the cluster, followed by the operator's comment."""

@@ -6,17 +6,9 @@ from collections.abc import Sequence
 
 from rich.console import Console
 
+from pvefleet.cluster.ha_placement.rule_kinds import NodePriority, RuleKind
 from pvefleet.core.formatting import span
-from pvefleet.ha.report import (
-    Compliance,
-    HaGroupRow,
-    HaNodeRow,
-    HaRuleRow,
-    HaServiceRow,
-    Maintenance,
-    NodePriority,
-    RuleKind,
-)
+from pvefleet.ha.report import Compliance, HaGroupRow, HaNodeRow, HaRuleRow, HaServiceRow, Maintenance
 from pvefleet.views.rows import Cell, Column, print_rows
 
 COMPLIANCE_STYLE = {

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, ha_model_for_forecast
+from pvefleet.cluster.ha_placement.rule_conflicts import abbreviate_names
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.quorum.state import quorum_row
@@ -29,7 +30,6 @@ from pvefleet.ha.estimate import Estimate, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
 from pvefleet.ha.manage_rules import conflict_findings
 from pvefleet.ha.manual_moves import ForecastFailover, ManualMove, blocked_move_findings, manual_moves
-from pvefleet.ha.rule_conflicts import abbreviate_names
 from pvefleet.ha.rule_request import RuleRequest, requested_rule, resolve_node_names, sid_of
 from pvefleet.ha.rule_settings import configured_rules, require_rule_support, with_rules
 from pvefleet.ha.rule_steps import describe_rule

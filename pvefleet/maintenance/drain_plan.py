@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.node_selection import placement_constraints
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
@@ -27,7 +28,6 @@ from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.pending_imports import stale_import_findings
 from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
-from pvefleet.ha.node_selection import placement_constraints
 from pvefleet.ha.suspended_rules import SuspendedRule
 from pvefleet.maintenance.checks import crm_stays_idle
 from pvefleet.maintenance.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, guest_verdicts

@@ -16,6 +16,7 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.replicas.volumes import first_volume, is_shared, split_properties
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.errors import Refused
@@ -27,7 +28,6 @@ from pvefleet.failover.decision import NotMoved
 from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.placement.fit import Doubt, Fit, doubt_findings
-from pvefleet.guests.replicas.coverage import first_volume, is_shared, split_properties
 from pvefleet.guests.steps.gates import eligible_target_nodes, quorate_nodes
 from pvefleet.ha.estimate import BASIC, STATIC, estimate_placement, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome

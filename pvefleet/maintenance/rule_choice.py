@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 
 from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
+from pvefleet.cluster.ha_placement.rules import resolve_rules
 from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.node_fit import can_recover
 from pvefleet.ha.estimate import move_findings
-from pvefleet.ha.report import RuleKind
-from pvefleet.ha.rule_compliance import resolve_rules
-from pvefleet.ha.rule_conflicts import Constraint
 from pvefleet.ha.suspended_rules import SuspendedRule, split_comment, with_suspended
 
 Rules = tuple[SuspendedRule, ...]

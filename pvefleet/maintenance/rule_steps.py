@@ -11,6 +11,8 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
+from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.engine.expected_findings import Expected
@@ -23,8 +25,6 @@ from pvefleet.findings.drain import RULE_SUSPENDED
 from pvefleet.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
 from pvefleet.ha.estimate import estimate_placement, move_findings
 from pvefleet.ha.forecast import OutcomeKind
-from pvefleet.ha.rule_compliance import all_constraints
-from pvefleet.ha.rule_conflicts import Constraint
 from pvefleet.ha.suspended_rules import SuspendedRule, is_suspended, split_comment, with_suspended
 from pvefleet.maintenance.checks import repeated_migration_failure
 from pvefleet.migration.destination import READS

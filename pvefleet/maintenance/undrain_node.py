@@ -11,6 +11,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, is_blocked
 from pvefleet.core.advice import NextStep, remark, suggest
@@ -35,7 +36,6 @@ from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
-from pvefleet.ha.rule_compliance import all_constraints
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.suspended_rules import SuspendedRule, marked_rules
 from pvefleet.maintenance import ceph_steps, checks, node_steps, rule_steps, stop_steps

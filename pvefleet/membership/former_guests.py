@@ -9,6 +9,9 @@ from enum import Enum, auto
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.nodes.separated import has_kept_cluster_files
 from pvefleet.cluster.nodes.standing import cluster_conf
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool, unavailable_pool
+from pvefleet.cluster.replicas.volumes import dataset_of, local_disks
 from pvefleet.cluster.unreplicated import displaced_guests, overwrite_cause
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -20,10 +23,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.joining import JOIN_OVERWRITES_DATA
 from pvefleet.findings.preflight import GUESTS_UNDER_SAME_NODE_NAME
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.replicas.coverage import dataset_of, local_disks
 from pvefleet.guests.replicas.lost_disks import datasets_of_guest, guests_without_disks
-from pvefleet.guests.replicas.model import replication_view
-from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool, unavailable_pool
 from pvefleet.membership.join_premise import InheritedGuests
 
 DISK_SECTIONS = (GUEST_CONFIGS, REPLICATION)

@@ -6,11 +6,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
+from pvefleet.cluster.replicas.model import effective_target
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.engine.procedure import Step
 from pvefleet.engine.targets import guests_of_jobs
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.replicas.jobs import effective_target, quorate_view
+from pvefleet.guests.replicas.jobs import quorate_view
 from pvefleet.maintenance.drain_plan import DrainPlan
 from pvefleet.maintenance.guest_verdicts import GuestVerdicts
 from pvefleet.maintenance.node_outage import is_offline

@@ -12,6 +12,7 @@ from pvefleet.cluster.nodes import references as node_references
 from pvefleet.cluster.nodes.separated import separated_nodes
 from pvefleet.cluster.nodes.standing import node_standing
 from pvefleet.cluster.quorum import expected_votes as expected
+from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.core.advice import manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -38,8 +39,6 @@ from pvefleet.findings.removal import (
     REMAINING_NODE_WOULD_SELF_FENCE,
 )
 from pvefleet.guests.replicas import last_copy
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.membership import removal
 from pvefleet.membership.preflight_records import Standing
 

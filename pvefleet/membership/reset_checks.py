@@ -10,6 +10,7 @@ from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.nodes.separated import separated_nodes
 from pvefleet.cluster.nodes.standing import cluster_conf, node_standing
 from pvefleet.cluster.quorum.expected_votes import online_nodes
+from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
@@ -31,7 +32,6 @@ from pvefleet.findings.separation import (
     STILL_IN_NODELIST,
 )
 from pvefleet.guests.outside_nodes import same_guest
-from pvefleet.guests.replicas.coverage import is_shared
 from pvefleet.membership.join_checks import login_works
 from pvefleet.membership.preflight_records import Standing
 from pvefleet.membership.removal import is_node_quorate

@@ -14,6 +14,9 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.releases import CONNTRACK_SINCE, release_of
+from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, effective_target
+from pvefleet.cluster.replicas.target_only import Pool, pool_of, unavailable_for_guest
+from pvefleet.cluster.replicas.unavailable_pools import UnavailablePool
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
@@ -44,11 +47,8 @@ from pvefleet.guests.placement.replica_fit import REPLICA_READS, PlannedReplica,
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.placement.target_node import TargetNode, target_node
 from pvefleet.guests.placement.volume_fit import cloud_init_images, misplaced_disks
-from pvefleet.guests.replicas.jobs import effective_target, quorate_view
-from pvefleet.guests.replicas.model import JobPlace, ReplicationView
+from pvefleet.guests.replicas.jobs import quorate_view
 from pvefleet.guests.replicas.state import replica_of
-from pvefleet.guests.replicas.unavailable_pools import UnavailablePool
-from pvefleet.guests.replicas.unreplicated import Pool, pool_of, unavailable_for_guest
 from pvefleet.guests.steps import guest_lanes
 from pvefleet.guests.steps.copy_estimate import estimate_copy
 from pvefleet.guests.steps.downtime import CopyEstimate

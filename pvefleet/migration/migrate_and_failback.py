@@ -12,6 +12,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.releases import release_of
+from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet
@@ -40,7 +41,6 @@ from pvefleet.guests.placement.replica_fit import REPLICA_READS, deletion_notes,
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.replicas import last_copy
-from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.guests.steps import gates, guest_lanes, guest_marks, guest_state, power_tasks
 from pvefleet.guests.steps.copy_estimate import estimate_promised

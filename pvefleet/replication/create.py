@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import ClassVar
 
+from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, effective_target
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -23,7 +24,6 @@ from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.placement.volume_fit import missing_base_volumes
 from pvefleet.guests.replicas import jobs as replication_jobs
 from pvefleet.guests.replicas.jobs import JobSettings
-from pvefleet.guests.replicas.model import JobPlace, ReplicationView
 from pvefleet.guests.steps.copy_estimate import longest_replication
 from pvefleet.replication.job_schedule import schedule_findings
 from pvefleet.replication.steps import NewJob, create_step
@@ -87,7 +87,7 @@ class CreateJob(Procedure[CreateJobPremise]):
         if source == self.target:
             raise Refused(f"cannot replicate guest {self.guest} to {self.target}: the guest is on that node")
         for job in view.jobs:
-            if job.guest == self.guest and replication_jobs.effective_target(view, job) == self.target:
+            if job.guest == self.guest and effective_target(view, job) == self.target:
                 message = f"job {job.id} already replicates guest {self.guest} to {self.target}"
                 if job.remove_job:
                     raise Refused(f"{message} and is being removed")

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from parsers.replication_cfg import ReplicationJob
+from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, effective_target
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import unknown_node_hint
@@ -17,8 +18,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
-from pvefleet.guests.replicas.jobs import JobSettings, effective_target, next_job_id, settings_of
-from pvefleet.guests.replicas.model import JobPlace, ReplicationView
+from pvefleet.guests.replicas.jobs import JobSettings, next_job_id, settings_of
 from pvefleet.guests.selector import Lookup, parse
 
 

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from parsers.replication_cfg import ReplicationJob
+from pvefleet.cluster.replicas.model import ReplicationView, effective_target
+from pvefleet.cluster.replicas.target_only import pool_of, replicated_datasets, target_only_data
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
@@ -17,9 +19,6 @@ from pvefleet.findings.jobs import JOB_CANNOT_BE_REMOVED_NOW, JOB_REMOVAL_EFFECT
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.replicas import jobs as replication_jobs
 from pvefleet.guests.replicas import last_copy
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import ReplicationView
-from pvefleet.guests.replicas.unreplicated import pool_of, replicated_datasets, target_only_data
 from pvefleet.replication.steps import OldJob, RemovalMode, delete_step
 
 
@@ -93,7 +92,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
         if self.how is not RemovalMode.FORGET:
             yield from job_removal_findings(view, job, deletes=self.how is RemovalMode.DELETE)
         # A target that does not respond has already been reported.
-        if self.how is RemovalMode.DELETE and replication_jobs.effective_target(view, job) in view.owners:
+        if self.how is RemovalMode.DELETE and effective_target(view, job) in view.owners:
             yield from last_copy.findings(facts, last_copy.replicas_of_jobs(view, (self.job,)))
         yield _replica_outcome_finding(facts, view, job, self.how)
 

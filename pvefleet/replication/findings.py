@@ -12,6 +12,7 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, schedule_of
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
@@ -42,7 +43,6 @@ from pvefleet.findings.replication import (
     SCHEDULE_MISLEADING,
 )
 from pvefleet.guests.replicas.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
-from pvefleet.guests.replicas.model import JobPlace, ReplicationView, schedule_of
 from pvefleet.replication.report import JobRow, JobState, NextRun
 from pvefleet.replication.rows import try_parse_schedule, why_job_cannot_run
 from pvefleet.replication.schedule_description import never_occurs, schedule_pitfalls
@@ -309,7 +309,7 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
 
 def _endangered_by_retry(facts: ClusterFacts, view: ReplicationView, row: JobRow) -> list[str] | None:
     """Describe the unreplicated data on a job's target, from which the guest was recovered; None if unknown."""
-    from pvefleet.guests.replicas.unreplicated import target_only_data
+    from pvefleet.cluster.replicas.target_only import target_only_data
 
     owner = view.owners.get(row.source or "")
     state = owner.states.get((row.guest, row.target)) if owner and owner.states else None

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pvefleet.cluster.replicas.model import ReplicationView, replication_view
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.unread_sources import require_read, timeout_findings
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.replicas.model import ReplicationView, replication_view
 from pvefleet.replication.log_lines import ended_with_error
 from pvefleet.replication.report import LogEnd, LogRow, ReplicationLogReport
 

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
 
+from pvefleet.cluster.replicas.model import ReplicationView
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.findings.jobs import JOB_SCHEDULE
 from pvefleet.findings.replication import SCHEDULE_MISLEADING
-from pvefleet.guests.replicas.model import ReplicationView
 from pvefleet.replication.schedule import Schedule
 from pvefleet.replication.schedule_description import describe_schedule, schedule_pitfalls, suggest_correction
 from pvefleet.replication.schedule_parser import ScheduleError, parse

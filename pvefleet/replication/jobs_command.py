@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 from unicodedata import category
 
+from pvefleet.cluster.replicas.model import DEFAULT_SCHEDULE
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import node_key
@@ -14,7 +15,6 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.toml_file import read_toml
 from pvefleet.guests.replicas.jobs import JobSettings
-from pvefleet.guests.replicas.model import DEFAULT_SCHEDULE
 from pvefleet.guests.selector import parse
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob

@@ -6,8 +6,8 @@ from datetime import UTC, datetime, tzinfo
 
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
+from pvefleet.cluster.replicas.model import Owner, ReplicationView, schedule_of
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.replicas.model import Owner, ReplicationView, schedule_of
 from pvefleet.guests.replicas.state import is_of_earlier_guest, latest_common_snapshot
 from pvefleet.replication.log_lines import diagnostic_lines, failure_reason
 from pvefleet.replication.report import JobRow, JobState, NextRun

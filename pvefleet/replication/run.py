@@ -9,6 +9,7 @@ from typing import ClassVar
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster import cluster_health
+from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, effective_target
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.core.stored_names import stored_as
@@ -31,7 +32,6 @@ from pvefleet.guests.placement.replica_fit import (
 )
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.replicas import jobs as replication_jobs
-from pvefleet.guests.replicas.model import JobPlace, ReplicationView
 from pvefleet.guests.steps.copy_estimate import estimate_replication
 from pvefleet.guests.steps.diagnosis import replication_diagnosis
 from pvefleet.replication import run_checks
@@ -117,7 +117,7 @@ class RunJob(Procedure[RunJobPremise]):
 
 
 def _place(view: ReplicationView, job: ReplicationJob) -> JobPlace:
-    return JobPlace(job.id, replication_jobs.owner_of(view, job.guest), replication_jobs.effective_target(view, job))
+    return JobPlace(job.id, replication_jobs.owner_of(view, job.guest), effective_target(view, job))
 
 
 def run_job_step(place: JobPlace, *, since: int, timeout: float) -> Step:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
+from pvefleet.cluster.replicas.model import JobPlace, Owner, ReplicationView, effective_target, replication_view
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
@@ -13,8 +14,6 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.transfer_watch import STALL_SECONDS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.jobs import JOB_CANNOT_RUN_NOW
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import JobPlace, Owner, ReplicationView, replication_view
 from pvefleet.replication.log_lines import diagnostic_lines, failure_reason
 from pvefleet.replication.rows import why_job_cannot_run
 

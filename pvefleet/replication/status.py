@@ -9,12 +9,14 @@ from typing import TYPE_CHECKING
 
 from pvefleet.cluster.black_box import last_seen_findings
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.nodes.health import node_findings
 from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
 from pvefleet.cluster.nodes.separated import separated_nodes
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.quorum.state import corosync_findings, quorum_findings
+from pvefleet.cluster.replicas.model import ReplicationView, replication_view
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
 from pvefleet.cluster.unreplicated import power_on_findings
 from pvefleet.core.finding import Finding
@@ -29,8 +31,6 @@ from pvefleet.findings.replication import (
     REPLICATION_TARGET_OFFLINE,
 )
 from pvefleet.guests.replicas.coverage import coverage_findings
-from pvefleet.guests.replicas.model import ReplicationView, replication_view
-from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.replication.findings import configuration_findings, file_findings, job_findings, source_findings
 from pvefleet.replication.report import JobRow, JobState, JobStateCount, ReplicationReport, ReplicationSummary
 from pvefleet.replication.rows import job_rows

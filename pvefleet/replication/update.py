@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
 
+from pvefleet.cluster.replicas.model import JobPlace, effective_target, replication_view
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -26,7 +27,6 @@ from pvefleet.guests.placement.replica_fit import (
 from pvefleet.guests.placement.replica_space import usage_lines
 from pvefleet.guests.replicas import jobs as replication_jobs
 from pvefleet.guests.replicas.jobs import JobSettings, settings_of
-from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.steps.copy_estimate import longest_replication
 from pvefleet.replication.job_schedule import schedule_findings
 from pvefleet.replication.steps import disable_step, enable_step, update_step
@@ -64,7 +64,7 @@ class _ChangeJob(Procedure[ChangeJobPremise]):
         job = replication_jobs.require_job(view, self.job)
         if job.remove_job:
             raise Refused(f"replication job {job.id} is being removed")
-        through, target = replication_jobs.pvesr_node(view, job.guest), replication_jobs.effective_target(view, job)
+        through, target = replication_jobs.pvesr_node(view, job.guest), effective_target(view, job)
         return ChangeJobPremise(through, view.node_of(job.guest), target, settings_of(job))
 
 
@@ -170,7 +170,7 @@ class EnableJob(_ChangeJob):
         if view is not None:
             job = replication_jobs.require_job(view, self.job)
             if job.disabled and (source := view.node_of(job.guest)):
-                place = JobPlace(job.id, source, replication_jobs.effective_target(view, job))
+                place = JobPlace(job.id, source, effective_target(view, job))
                 yield from overwrite_findings(facts, place)
                 yield from replica_fit_findings(facts, (), enabled=(place,))
                 yield from deletion_notes(facts, place)

@@ -14,6 +14,8 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.quorum.timers import cluster_timers
+from pvefleet.cluster.replicas.model import ReplicationView, replication_view
+from pvefleet.cluster.replicas.target_only import pool_of
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
@@ -43,9 +45,7 @@ from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
 from pvefleet.guests.placement.node_fit import can_recover
-from pvefleet.guests.replicas.model import ReplicationView, replication_view
 from pvefleet.guests.replicas.state import replica_of
-from pvefleet.guests.replicas.unreplicated import pool_of
 from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.manual_moves import undecided_targets

@@ -8,15 +8,14 @@ from dataclasses import replace
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import ha_model_for_forecast
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.replicas.model import effective_target, replication_view
+from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import why_left_to_ha
 from pvefleet.guests.backup.backups import disks_outside_backup, job_coverage
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Doubt, Need
 from pvefleet.guests.placement.node_fit import can_recover, needs_of
-from pvefleet.guests.replicas.coverage import is_shared
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if_report import GuestForecast
 from pvefleet.runbooks.drill_report import DrillMethod, GuestDrill

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from pvefleet.cluster.replicas.model import ReplicationView
+from pvefleet.cluster.replicas.volumes import replicated_volumes
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.findings import guest_restore, standby
-from pvefleet.guests.replicas.coverage import replica_target, replicated_volumes
-from pvefleet.guests.replicas.model import ReplicationView
+from pvefleet.guests.replicas.coverage import replica_target
 
 LIST_BACKUP_JOBS = (native_step("List the backup jobs on {node}", "pvesh get /cluster/backup", node="{node}"),)
 BACKUP_TOO_OLD = (

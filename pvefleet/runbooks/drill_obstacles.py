@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pvefleet.cluster.replicas.volumes import local_disks
 from pvefleet.facts.backup.backups import RestorePoint, Verification
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.forecast import start_obstacles
 from pvefleet.guests.backup.backups import disks_outside_backup
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.placement.fit import Need
-from pvefleet.guests.replicas.coverage import local_disks
 
 
 def restore_obstacles(facts: ClusterFacts, guest: Guest, backup: RestorePoint) -> Iterator[str]:

@@ -9,6 +9,7 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.advice import Fix
@@ -29,7 +30,6 @@ from pvefleet.guests.backup.restore_tests import last_test_of_config
 from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup, newest_points

@@ -14,6 +14,8 @@ from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.releases import pve_release
+from pvefleet.cluster.replicas.model import effective_target, replication_view
+from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
@@ -21,9 +23,6 @@ from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.replicas.coverage import is_shared
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import replication_view
 
 LabRequest = tuple[str, ...]
 """A request to the lab, such as ``("shell", NODE, TEXT)`` or ``("kill", NODE)``."""

@@ -13,6 +13,7 @@ from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.releases import pve_release
+from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.unreplicated import displaced_guests, endangered_by_rejoin, failback_enabled, failback_group
@@ -24,8 +25,6 @@ from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startup_of
 from pvefleet.guests.steps import import_commands
 from pvefleet.ha.rule_request import sid_of

@@ -8,6 +8,7 @@ from functools import lru_cache, partial
 from typing import ClassVar
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, is_blocked, unmet
@@ -39,7 +40,6 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.replicas import lost_disks, snapshot_disks
 from pvefleet.guests.replicas.lost_disks import WithoutDisks
-from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.replicas.snapshot_disks import jobs_of, jobs_to_run_first
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.steps import guest_marks

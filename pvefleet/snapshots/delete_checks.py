@@ -9,6 +9,7 @@ from fnmatch import fnmatchcase
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -26,7 +27,6 @@ from pvefleet.findings.snapshots import (
 )
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.lost_disks import guests_without_disks
-from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.replicas.snapshot_disks import (
     datasets_without_snapshot,
     jobs_to_run_first,

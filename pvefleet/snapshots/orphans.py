@@ -8,14 +8,14 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import filterfalse
 
+from pvefleet.cluster.replicas.model import ReplicationView, replication_view
+from pvefleet.cluster.replicas.volumes import dataset_of
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
-from pvefleet.guests.replicas.coverage import dataset_of
 from pvefleet.guests.replicas.lost_disks import guests_without_disks, lost_disk_findings
-from pvefleet.guests.replicas.model import ReplicationView, replication_view
 from pvefleet.guests.replicas.snapshot_disks import (
     REPLICATION_PREFIX,
     datasets_without_snapshot,

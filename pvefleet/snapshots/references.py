@@ -12,6 +12,9 @@ from dataclasses import dataclass, field, replace
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import effective_target, replication_view
+from pvefleet.cluster.replicas.target_only import replicated_datasets
+from pvefleet.cluster.replicas.volumes import REPLICABLE, dataset_of
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -19,11 +22,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES, Reference, ZfsReferences
 from pvefleet.findings.snapshots import BOOKMARKS_BLOCK_ROLLBACK, REPLICA_SNAPSHOT_IN_USE, SNAPSHOT_IN_USE
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replicas.coverage import REPLICABLE, dataset_of
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node, zfs_datasets
-from pvefleet.guests.replicas.unreplicated import replicated_datasets
 from pvefleet.guests.storages import volumes_of
 
 RollbackPoints = tuple[tuple[str, int], ...]

@@ -9,6 +9,7 @@ from math import inf
 from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import UsageError
@@ -27,7 +28,6 @@ from pvefleet.findings.snapshots import (
     UNMANAGED_SNAPSHOTS_BLOCK,
 )
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.snapshot_disks import (
     REPLICATION_PREFIX,
     jobs_of,

@@ -6,14 +6,14 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import REPLICABLE, is_shared
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.snapshots import SAVED_RAM_BREAKS_REPLICATION
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import memory_mib
-from pvefleet.guests.replicas.coverage import REPLICABLE, is_shared
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.storages import RamStates, storages_of
 
 _MIB = 2**20

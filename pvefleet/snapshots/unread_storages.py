@@ -10,14 +10,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import REPLICABLE
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replicas.coverage import REPLICABLE
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.storages import volumes_of
 from pvefleet.snapshots.volume_orphans import storage_listings

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replicas.coverage import is_shared
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import ram_state_volumes, uses_volume_chain, volumes_of

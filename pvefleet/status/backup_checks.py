@@ -9,6 +9,8 @@ from datetime import datetime
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.guest_identity import creation_time
 from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import replicated_volumes
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
@@ -36,8 +38,6 @@ from pvefleet.guests.backup.backups import (
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.placement.fit import Obstacle
 from pvefleet.guests.placement.prerequisites import backup_obstacles
-from pvefleet.guests.replicas.coverage import replicated_volumes
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.snapshots.listing import snapshot_origin
 from pvefleet.snapshots.report import SnapshotOrigin

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from pvefleet.cluster.advice_facts import only_for_advice
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.host_health.hung_mounts import has_blocked_storage, needs_storage_query
 from pvefleet.diagnosis.host_health.services import is_status_daemon_running
@@ -18,7 +19,6 @@ from pvefleet.facts.section import Section
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.replicas.lost_disks import may_have_lost_disks
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.steps.pending_imports import endangered_guest_findings
 from pvefleet.status.duplicate_guests import duplicate_findings, suspected_duplicates
 from pvefleet.status.other_sites import linked_sites, other_site_findings, standby_findings

@@ -12,12 +12,12 @@ from dataclasses import replace
 
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.network.addresses import find_own_address, parse_address
+from pvefleet.cluster.replicas.volumes import split_properties
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.architecture import NO_DEDICATED_COROSYNC_NETWORK, SINGLE_LINK
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.replicas.coverage import split_properties
 
 
 def with_link_interfaces(facts: ClusterFacts, members: Membership, findings: Sequence[Finding]) -> Iterator[Finding]:

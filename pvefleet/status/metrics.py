@@ -16,11 +16,11 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.quorum.state import quorum_row
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report import LinkState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.backup.backups import backup_times
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.ha.report_rows import service_rows, summarize_ha
 from pvefleet.replication.rows import job_rows
 from pvefleet.status.check_report import CheckReport

@@ -6,7 +6,9 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import sort_by_severity
 from pvefleet.core.finding import Finding
@@ -24,12 +26,10 @@ from pvefleet.findings.ha import (
 )
 from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.guests.replicas.coverage import coverage_findings
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.manage_rules import conflict_findings
-from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.status_findings import lrm_findings
 from pvefleet.ha.what_if import Scenario, simulate_scenario

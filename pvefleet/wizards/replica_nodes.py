@@ -6,14 +6,13 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.ha_placement.node_selection import placement_constraints
+from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.placement.fit import Doubt
 from pvefleet.guests.placement.node_fit import needs_of
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.ha import rules_command
-from pvefleet.ha.node_selection import placement_constraints
 from pvefleet.ha.resource_steps import DISABLED, IGNORED
 from pvefleet.ha.rule_request import resolve_node_names, sid_of
 

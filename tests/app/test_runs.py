@@ -16,6 +16,7 @@ import pytest
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.runs import clean_run, list_runs, pause_run, resume_run, show_run, undo_run
 from pvefleet.app.unattended_change import close_stale_run
+from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.cluster.runs.report import RunNoteReport, RunState, ShownRun
 from pvefleet.core.errors import Refused, Unreachable, UnreachableReason, UsageError
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint
@@ -31,7 +32,6 @@ from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.local import LocalNode
-from pvefleet.guests.replicas.model import JobPlace
 from pvefleet.replication import run
 from pvefleet.replication.run import RunJob
 from tests.support.in_memory.world import World

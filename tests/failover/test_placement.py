@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pvefleet.cluster.replicas.target_only import Pool
 from pvefleet.evidence.last_write import LastWriteBounds
 from pvefleet.facts.guests.room import HostResources
 from pvefleet.facts.storage.zfs import Dataset, VolumeSnapshot
@@ -21,7 +22,6 @@ from pvefleet.findings.failover import (
 )
 from pvefleet.guests.needs import LocalDisk, Needs
 from pvefleet.guests.placement.target_node import TargetNode
-from pvefleet.guests.replicas.unreplicated import Pool
 from pvefleet.guests.startup import Startup
 
 GIB = 2**30

@@ -14,9 +14,9 @@ from lab.pve.ha import section
 from lab.pve.ha.crm import Manager, RoundInputs
 from lab.pve.ha.placement import from_rules
 from lab.pve.ha.timing import Timing
+from pvefleet.cluster.ha_placement.node_selection import Capacity, NodeLoads, placement_constraints
+from pvefleet.cluster.ha_placement.rules import resolve_rules
 from pvefleet.ha.forecast import OutcomeKind, simulate_crm
-from pvefleet.ha.node_selection import Capacity, NodeLoads, placement_constraints
-from pvefleet.ha.rule_compliance import resolve_rules
 from tests.support.operation_count import count_operations
 from tests.support.random_ha_clusters import Case, ha_model_of, predict_outcomes, random_ha_cluster
 

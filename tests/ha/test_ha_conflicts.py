@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.ha.report import NodePriority, RuleKind
-from pvefleet.ha.rule_conflicts import Constraint, find_rule_conflicts
+from pvefleet.cluster.ha_placement.rule_conflicts import Constraint, find_rule_conflicts
+from pvefleet.cluster.ha_placement.rule_kinds import NodePriority, RuleKind
 
 NODES = ("n1", "n2", "n3")
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
@@ -15,7 +16,6 @@ from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.placement.replica_space import capacity_findings
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.guests.replicas.jobs import JobSettings
-from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob

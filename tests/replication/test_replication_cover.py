@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from parsers import guest_conf, storage_cfg
+from pvefleet.cluster.replicas.volumes import replicated_volumes
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
-from pvefleet.guests.replicas.coverage import replicated_volumes
 from pvefleet.replication.status import replication_report
 from pvefleet.status.check import check_report, checked_sections
 from tests.support.in_memory.state.storages import ALL_STORAGES

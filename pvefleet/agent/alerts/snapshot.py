@@ -11,6 +11,7 @@ from pvefleet.agent.alerts.run_silence import AnnouncementCopy, expected_now, is
 from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
 from pvefleet.cluster.ceph_health import osd_hosts
 from pvefleet.cluster.membership import in_no_cluster, membership
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.host_health.hung_mounts import hung_storages, suspected_storages
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -18,7 +19,6 @@ from pvefleet.facts.observation import ProblemKind, observations_at, observation
 from pvefleet.findings.ceph import OSD_DOWN
 from pvefleet.findings.quorum import CLUSTER_PARTITIONED, QUORUM_LOST
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.status.check import all_checks
 from pvefleet.status.check_report import CheckReport
 from pvefleet.status.check_sources import AREAS

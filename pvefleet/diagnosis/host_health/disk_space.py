@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk, node_storages, on_mount, on_storage
@@ -12,7 +13,6 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.usage import ROOT_DISK, STATISTICS, Usage
 from pvefleet.facts.storage.mounts import MOUNTS, mount_of
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.storages import uses_volume_chain
 
 FULL_SHARE = 0.95

@@ -12,14 +12,14 @@ from dataclasses import dataclass
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import first_volume, is_volume
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.facts.storage.mounts import MOUNTS, Mount, is_below, mount_of
-from pvefleet.guests.replicas.coverage import first_volume, is_volume
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.storages import storages_of
 
 SECTIONS = (REPLICATION, GUEST_CONFIGS, MOUNTS, BLOCK_DEVICES)

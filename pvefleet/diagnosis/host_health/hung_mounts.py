@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from parsers.pvesm_status import StorageStatus
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.advice import manual_step, native_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -24,7 +25,6 @@ from pvefleet.facts.host.usage import STATISTICS
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.storage.mounts import MOUNTS, Mount
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
-from pvefleet.guests.replicas.model import replication_view
 
 _MISSED_UPDATES_SECONDS = 30
 """pvestatd queries all storages every 10 s, and publishes nothing while one of them blocks."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import reduce
 from operator import or_
 
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
@@ -19,7 +20,6 @@ from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.storage.block_devices import BLOCK_DEVICES
 from pvefleet.findings import kernel
 from pvefleet.findings.kind import Kind, PlaceholderValue
-from pvefleet.guests.replicas.model import replication_view
 
 Events = Sequence[KernelEvent]
 """Newest first."""

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from pvefleet.cluster.network.interfaces import NodeNetwork, PortFault, PortState, node_network, running_guests
 from pvefleet.cluster.network.isolation import isolated_nodes
 from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.replicas.volumes import split_properties
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -19,7 +20,6 @@ from pvefleet.findings.network import (
     PORT_NOT_WORKING,
 )
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.replicas.coverage import split_properties
 
 
 def network_findings(facts: ClusterFacts) -> Iterator[Finding]:

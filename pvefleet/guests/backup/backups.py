@@ -11,13 +11,13 @@ from enum import StrEnum
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.replicas.volumes import first_volume, is_volume
 from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupAttempt, BackupJob
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.guests.backup.restore_points import ListingGap, RestorePoints, cluster_nodes, restore_points
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.replicas.coverage import first_volume, is_volume
 
 _ONE_OFF_FAILURE_SECONDS = 7 * 86400
 """How long the failure of a backup is reported if no job will repeat that backup."""

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from pvefleet.cluster.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
-from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 
 _MAX_NAMED = 10
 

@@ -14,13 +14,13 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.replicas.volumes import FALSE_VALUES, REPLICABLE, dataset_of, is_shared, split_properties
 from pvefleet.core.advice import Fix, manual_step, native_step
 from pvefleet.core.program import PROGRAM
 from pvefleet.guests.placement.fit import Doubt, Need, Obstacle
 from pvefleet.guests.placement.storage_fit import NodeStorages
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap, why_not_importable
 from pvefleet.guests.placement.target_node import TargetNode
-from pvefleet.guests.replicas.coverage import FALSE_VALUES, REPLICABLE, dataset_of, is_shared, split_properties
 from pvefleet.guests.replicas.state import bytes_of
 
 _DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")

@@ -18,6 +18,8 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import guest_uid
 from pvefleet.cluster.releases import GUEST_IDENTITIES_SINCE, dotted, release_of
+from pvefleet.cluster.replicas.model import effective_target, replication_view
+from pvefleet.cluster.replicas.volumes import split_properties
 from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import Version, pinned_version
@@ -37,9 +39,6 @@ from pvefleet.guests.placement.volume_fit import (
     old_image_obstacles,
     volume_obstacles,
 )
-from pvefleet.guests.replicas.coverage import split_properties
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.state import replica_of
 
 _Reasons = Iterator[Obstacle | Doubt]

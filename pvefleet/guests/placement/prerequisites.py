@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from pvefleet.cluster.replicas.model import JobPlace, replication_view
+from pvefleet.cluster.replicas.volumes import replicated_volumes
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import manual_step, native_step
 from pvefleet.core.finding import Finding
@@ -35,8 +37,6 @@ from pvefleet.guests.placement.volume_fit import (
     unlisted_storage_findings,
     volume_obstacles,
 )
-from pvefleet.guests.replicas.coverage import replicated_volumes
-from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 
 

@@ -9,6 +9,18 @@ from collections.abc import Collection, Iterable, Iterator
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.releases import ENCRYPTED_SEND_SINCE
+from pvefleet.cluster.replicas.model import JobPlace, effective_target, replication_view
+from pvefleet.cluster.replicas.target_only import (
+    Pool,
+    TargetOnlyData,
+    pending_deletions,
+    replicated_datasets,
+    target_only_data,
+    target_only_data_in_pools,
+    unavailable_for_guest,
+)
+from pvefleet.cluster.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
+from pvefleet.cluster.replicas.volumes import replicated_volumes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix, manual_step
 from pvefleet.core.finding import Finding
@@ -30,20 +42,8 @@ from pvefleet.findings.jobs import (
 )
 from pvefleet.guests.placement.replica_space import capacity_findings
 from pvefleet.guests.replicas import last_copy
-from pvefleet.guests.replicas.coverage import config_command, replicated_volumes, volume_findings
-from pvefleet.guests.replicas.jobs import effective_target
-from pvefleet.guests.replicas.model import JobPlace, replication_view
+from pvefleet.guests.replicas.coverage import config_command, volume_findings
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
-from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
-from pvefleet.guests.replicas.unreplicated import (
-    Pool,
-    TargetOnlyData,
-    pending_deletions,
-    replicated_datasets,
-    target_only_data,
-    target_only_data_in_pools,
-    unavailable_for_guest,
-)
 from pvefleet.guests.steps.pending_imports import blocking_import_findings
 
 REPLICA_READS = frozenset({REPLICATION, GUEST_CONFIGS, ZFS, REPLICA_FILES})

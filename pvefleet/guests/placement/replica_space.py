@@ -6,15 +6,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from pvefleet.cluster.replicas.model import JobPlace, replication_view
+from pvefleet.cluster.replicas.target_only import replicated_datasets
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.findings.jobs import NO_SPACE_FOR_REPLICAS
 from pvefleet.guests.placement.target_node import space_needed, usable_space
-from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
-from pvefleet.guests.replicas.unreplicated import replicated_datasets
 
 
 @dataclass(frozen=True, slots=True)

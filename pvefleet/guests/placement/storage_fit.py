@@ -8,10 +8,10 @@ from shlex import join
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.advice import manual_step, native_step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.placement.fit import Need, Obstacle
-from pvefleet.guests.replicas.model import replication_view
 
 
 @dataclass(frozen=True, slots=True)

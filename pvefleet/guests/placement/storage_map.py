@@ -8,9 +8,9 @@ from dataclasses import dataclass, replace
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.replicas.volumes import first_volume, is_shared
 from pvefleet.core.errors import UsageError
 from pvefleet.guests.needs import Needs
-from pvefleet.guests.replicas.coverage import first_volume, is_shared
 
 _ID = r"[A-Za-z][A-Za-z0-9._-]*[A-Za-z0-9]"
 _ENTRY = re.compile(rf"(?:({_ID}):)?({_ID})")

@@ -7,6 +7,8 @@ from copy import copy
 from dataclasses import dataclass, field
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.target_only import Pool, pool_of
 from pvefleet.cluster.runs.storage import run_storage_problem
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import LocalFiles, Qemu
@@ -14,8 +16,6 @@ from pvefleet.facts.guests.room import DeviceMapping, HostResources
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Fit
-from pvefleet.guests.replicas.model import replication_view
-from pvefleet.guests.replicas.unreplicated import Pool, pool_of
 
 _MIN_RESERVE = 2**30
 _RESERVE = 0.05

@@ -12,6 +12,9 @@ from dataclasses import replace
 from shlex import join
 
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.replicas.model import JobPlace, replication_view
+from pvefleet.cluster.replicas.target_only import pool_of, replicated_datasets
+from pvefleet.cluster.replicas.volumes import dataset_of, first_volume, is_shared, is_volume
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.unread_sources import doubt_notes
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
@@ -25,10 +28,7 @@ from pvefleet.guests.needs import effective_options
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.storage_fit import node_storages
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
-from pvefleet.guests.replicas.coverage import dataset_of, first_volume, is_shared, is_volume
-from pvefleet.guests.replicas.model import JobPlace, replication_view
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
-from pvefleet.guests.replicas.unreplicated import pool_of, replicated_datasets
 
 _DISK = re.compile(r"[^/:]+:(?:.*/)?(?:vm|base|subvol|basevol)-[0-9]+-(?!cloudinit)[^/]+")
 _BASE = re.compile(r"([^:]+:base(?:vol)?-([0-9]+)-[^/]+)/")

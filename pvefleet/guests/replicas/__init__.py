@@ -1,1 +1,1 @@
-"""What the features share about replication: jobs, replicas and unreplicated data."""
+"""What the features share about replication: checks of jobs, the state of replicas, and last copies."""

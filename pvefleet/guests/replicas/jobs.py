@@ -10,12 +10,12 @@ from dataclasses import dataclass
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import ReplicationView, effective_target, replication_view, schedule_of
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.replicas.model import ReplicationView, replication_view, schedule_of
 
 _NOT_READ = "replication.cfg could not be read on any quorate node"
 
@@ -83,15 +83,6 @@ def owner_of(view: ReplicationView, guest: int) -> str:
             f"guest {guest} does not exist", hint=pvefleet_step("list the guests", f"{PROGRAM} guest.list")
         )
     return view.guests[guest][0]
-
-
-def effective_target(view: ReplicationView, job: ReplicationJob) -> str:
-    """Return the node that the job's next run writes to.
-
-    After a guest was moved to its replica by hand, the scheduler reverses the job within a minute. Until then,
-    replication.cfg names the guest's current node as the target, and not the node that will be overwritten.
-    """
-    return job.source if job.source and job.target == view.node_of(job.guest) else job.target
 
 
 def next_job_id(taken: Collection[str], guest: int) -> str:

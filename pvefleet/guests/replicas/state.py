@@ -15,9 +15,9 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
+from pvefleet.cluster.replicas.target_only import Pool
 from pvefleet.core.formatting import span
 from pvefleet.guests.needs import Needs
-from pvefleet.guests.replicas.unreplicated import Pool
 
 _REPLICATION = re.compile(r"__replicate_(?P<job>[1-9][0-9]{2,8}-[0-9]{1,9})_(?P<time>[0-9]{1,12})__")
 

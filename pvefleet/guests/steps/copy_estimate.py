@@ -8,6 +8,8 @@ from dataclasses import replace
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import JobPlace, replication_view
+from pvefleet.cluster.replicas.target_only import Pool, pool_of, replicated_datasets
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
@@ -17,8 +19,6 @@ from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.migration_volumes import CopiedVolume, copied_volumes
 from pvefleet.guests.placement.node_fit import migrating_guest, needs_of
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
-from pvefleet.guests.replicas.model import JobPlace, replication_view
-from pvefleet.guests.replicas.unreplicated import Pool, pool_of, replicated_datasets
 from pvefleet.guests.steps.downtime import ASSUMED_RATE, LONG_SECONDS, CopyEstimate
 from pvefleet.guests.steps.guest_state import GuestPromise
 

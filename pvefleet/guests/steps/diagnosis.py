@@ -7,6 +7,7 @@ from functools import partial
 from itertools import islice
 
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, remark
 from pvefleet.engine.procedure import Diagnosis
@@ -21,7 +22,6 @@ from pvefleet.guests.placement import prerequisites, transfer_fit
 from pvefleet.guests.placement.fit import Obstacle
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
-from pvefleet.guests.replicas.model import JobPlace
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 
 _Obstacles = Callable[[ClusterFacts, Guest], Iterable[Obstacle]]

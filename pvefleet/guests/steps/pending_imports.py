@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from pvefleet.cluster.nodes.health import unread_source_findings
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.finding import Finding
@@ -21,7 +22,6 @@ from pvefleet.facts.guests.pending_imports import PendingImport, Role
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.guests import END_IMPORT_ORDER, IMPORT_PENDING
 from pvefleet.findings.output import SAFETY_SOURCE_UNREAD
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.state import replication_time_of
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.import_commands import end_imports_lines

@@ -12,6 +12,8 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.quorum.expected_votes import offline_nodes
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.target_only import pool_of
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.copy_progress import describe_progress
@@ -20,8 +22,6 @@ from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power.checks import can_start_guests
-from pvefleet.guests.replicas.model import replication_view
-from pvefleet.guests.replicas.unreplicated import pool_of
 from pvefleet.guests.steps import gates
 from pvefleet.recovery.guest_restore.archive_check import DAMAGED
 from pvefleet.recovery.guest_restore.premise import OldVolume, RestoredGuest

@@ -6,6 +6,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import REPLICABLE, is_shared
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
@@ -19,8 +21,6 @@ from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
 from pvefleet.guests.backup import hold, other_site
 from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.guests.needs import Needs, needs_from_config
-from pvefleet.guests.replicas.coverage import REPLICABLE, is_shared
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.guests.startup import start_rank
 from pvefleet.guests.storages import storages_of

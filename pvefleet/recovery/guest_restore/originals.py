@@ -13,6 +13,17 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import guest_uid
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.target_only import pool_of, unavailable_for_guest
+from pvefleet.cluster.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
+from pvefleet.cluster.replicas.volumes import (
+    REPLICABLE,
+    dataset_of,
+    disk_volumes,
+    first_volume,
+    is_volume,
+    split_properties,
+)
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
@@ -30,18 +41,7 @@ from pvefleet.findings.guest_restore import (
 )
 from pvefleet.guests.backup import hold
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.replicas.coverage import (
-    REPLICABLE,
-    dataset_of,
-    disk_volumes,
-    first_volume,
-    is_volume,
-    split_properties,
-)
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.replicas.state import latest_common_snapshot
-from pvefleet.guests.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
-from pvefleet.guests.replicas.unreplicated import pool_of, unavailable_for_guest
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.recovery.guest_restore import checks

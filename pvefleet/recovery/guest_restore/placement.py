@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.replicas.volumes import FALSE_VALUES, is_shared
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
@@ -24,7 +25,6 @@ from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.placement.fit import Need
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
-from pvefleet.guests.replicas.coverage import FALSE_VALUES, is_shared
 from pvefleet.guests.storages import storages_of
 from pvefleet.recovery.guest_restore.checks import writable_nodes
 from pvefleet.recovery.guest_restore.choice import ChosenBackup

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.core.advice import NextStep
@@ -37,7 +38,6 @@ from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_
 from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
 from pvefleet.guests.backup import hold
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.copy_estimate import estimate_restore
 from pvefleet.guests.steps.downtime import LONG_SECONDS

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import is_blocked
 from pvefleet.core.advice import NextStep, suggest
@@ -29,7 +30,6 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings import guest_restore, restore_tests
 from pvefleet.findings.catalogue import kind_by_code, kinds_in
 from pvefleet.guests.backup import hold
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.recovery.guest_restore import trial_steps
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.recovery.guest_restore.trial_decide import TrialDecision, TrialRequest, decide_tests

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from itertools import accumulate, islice, repeat
 
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -21,7 +22,6 @@ from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.needs import MIB, Needs
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.options import RestoreOptions

@@ -6,6 +6,8 @@ from collections.abc import Collection, Sequence
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.replicas.target_only import Pool, describe_writes, pool_of
+from pvefleet.cluster.replicas.volumes import dataset_of, disk_volumes
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -14,8 +16,6 @@ from pvefleet.facts.guests.replica_files import REPLICA_FILES
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.guests.replicas.coverage import dataset_of, disk_volumes
-from pvefleet.guests.replicas.unreplicated import Pool, describe_writes, pool_of
 from pvefleet.guests.steps.gates import quorate_nodes
 
 HOLDER = "node.restore"

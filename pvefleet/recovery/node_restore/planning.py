@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from parsers import storage_cfg
 from parsers.errors import ParseError
+from pvefleet.cluster.replicas.target_only import pool_of, unavailable_for_guest
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
@@ -13,7 +14,6 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.guests.replicas.unreplicated import pool_of, unavailable_for_guest
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.recovery.node_restore import host_files

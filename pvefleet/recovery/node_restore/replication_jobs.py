@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.target_only import pool_of, replicated_datasets, target_only_data, unavailable_for_guest
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Lane, Step
@@ -15,8 +17,6 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.backup import hold
-from pvefleet.guests.replicas.model import replication_view
-from pvefleet.guests.replicas.unreplicated import pool_of, replicated_datasets, target_only_data, unavailable_for_guest
 
 COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS, ZFS}
 _TIMEOUT = 30.0

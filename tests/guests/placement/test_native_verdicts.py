@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from parsers import storage_cfg
+from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.replication import VOLUME_NOT_REPLICABLE
 from pvefleet.findings.snapshots import ROLLBACK_DELETES_SNAPSHOTS, ROLLBACK_IMPOSSIBLE
@@ -19,7 +20,6 @@ from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.placement.node_fit import can_migrate
 from pvefleet.guests.placement.replica_fit import replica_fit_findings
 from pvefleet.guests.placement.storage_map import StorageMap
-from pvefleet.guests.replicas.model import JobPlace
 from pvefleet.migration.migrate_and_failback import Migrate
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import plan_deletions

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
+from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.replicas import last_copy, lost_disks
-from pvefleet.guests.replicas.model import replication_view
 from pvefleet.replication.status import replication_report
 from pvefleet.status.reports import status_report
 from tests.support.in_memory.state.pools import DATA

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from parsers import guest_conf
+from pvefleet.cluster.replicas.target_only import Pool
 from pvefleet.facts.storage.zfs import Dataset, VolumeSnapshot
 from pvefleet.guests.needs import LocalDisk, needs_from_config
 from pvefleet.guests.replicas.state import Replica, replica_of, replication_time_of
-from pvefleet.guests.replicas.unreplicated import Pool
 
 DISKS = (LocalDisk("scsi0", "rpool/data/a"), LocalDisk("scsi1", "rpool/data/b"))
 DISKLESS = needs_from_config(100, "qemu", guest_conf.read("memory: 16\n"), {})

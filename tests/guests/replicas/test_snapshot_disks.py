@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.guests.replicas.model import JobPlace
 from pvefleet.guests.replicas.snapshot_disks import job_has_replicated, job_has_snapshot
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import make_storage_world

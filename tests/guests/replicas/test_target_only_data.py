@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from pvefleet.cluster.replicas.target_only import TargetOnlyData, target_only_data
 from pvefleet.facts.guests.replica_files import REPLICA_FILES
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.guests.replicas.unreplicated import TargetOnlyData, target_only_data
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, make_storage_world
 

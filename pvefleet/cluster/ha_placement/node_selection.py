@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from math import hypot, sqrt
 
 from pvefleet.cluster.ha_model import HaModel
-from pvefleet.ha.report import RuleKind
-from pvefleet.ha.rule_compliance import resolve_rules
-from pvefleet.ha.rule_conflicts import kept_together
+from pvefleet.cluster.ha_placement.rule_conflicts import kept_together
+from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
+from pvefleet.cluster.ha_placement.rules import resolve_rules
 
 _FALLBACK_PRIORITY = -1
 """The priority of the nodes that a non-strict rule does not list."""

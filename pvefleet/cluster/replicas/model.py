@@ -164,6 +164,15 @@ def replication_view(facts: ClusterFacts) -> ReplicationView:
     )
 
 
+def effective_target(view: ReplicationView, job: ReplicationJob) -> str:
+    """Return the node that the job's next run writes to.
+
+    After a guest was moved to its replica by hand, the scheduler reverses the job within a minute. Until then,
+    replication.cfg names the guest's current node as the target, and not the node that will be overwritten.
+    """
+    return job.source if job.source and job.target == view.node_of(job.guest) else job.target
+
+
 def _nodes_by_authority(facts: ClusterFacts, members: Membership) -> tuple[NodeFacts, ...]:
     """Return the responding nodes in order of authority, with the quorate partition first."""
     rank = {name: number for number, part in enumerate(members.partitions) for name in part.viewers}

@@ -16,13 +16,13 @@ from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.replicas.model import ReplicationView, replication_view
+from pvefleet.cluster.replicas.unavailable_pools import UnavailablePool, unavailable_pool
+from pvefleet.cluster.replicas.volumes import REPLICABLE, dataset_of, first_volume, is_volume, replicated_volumes
 from pvefleet.core.formatting import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replica_files import REPLICA_FILES, FileScan
 from pvefleet.facts.storage.zfs import ZFS, Dataset, VolumeSnapshot
-from pvefleet.guests.replicas.coverage import REPLICABLE, dataset_of, first_volume, is_volume, replicated_volumes
-from pvefleet.guests.replicas.model import ReplicationView, replication_view
-from pvefleet.guests.replicas.unavailable_pools import UnavailablePool, unavailable_pool
 
 _GUEST_DISK = re.compile(r"/(?:vm|subvol)-([0-9]+)-disk-[^/]*$")
 _INTERNAL = "__replicate_"

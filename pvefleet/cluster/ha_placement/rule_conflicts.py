@@ -10,8 +10,8 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from pvefleet.cluster.ha_placement.rule_kinds import NodePriority, RuleKind
 from pvefleet.core.formatting import count
-from pvefleet.ha.report import NodePriority, RuleKind
 
 RuleKey = tuple[RuleKind, str]
 """The unique key of a rule or group. The name is not enough, because a group and a rule may share it."""
