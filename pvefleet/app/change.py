@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from pvefleet.app.command_ids import with_command_id
 from pvefleet.app.consent import SecretSource, collect_secrets, confirm_plan, parse_accepts
 from pvefleet.app.next_commands import (
     resumable_without_terminal,
@@ -236,7 +237,7 @@ def _command_to_apply(argv: Sequence[str], *, asks_to_apply: bool) -> str:
 def new_run_id(fleet: Fleet) -> str:
     """Return a new run ID that sorts by time, such as ``20261125-021304-7f3a``."""
     stamp = fleet.environment.timestamp().translate(str.maketrans("T", "-", ":-Z"))
-    return f"{stamp}-{fleet.environment.nonce()[:4]}"
+    return with_command_id(f"{stamp}-{fleet.environment.nonce()[:4]}", fleet.environment.variables)
 
 
 def _refusal_error(report: PlanReport, options: ChangeOptions, typed: str) -> Refused:

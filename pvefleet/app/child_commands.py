@@ -17,6 +17,7 @@ from invoke import Collection
 from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext
 
+from pvefleet.app.command_ids import COMMAND_ID_VARIABLE
 from pvefleet.app.scope import CLUSTER_VARIABLE
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.fleet.fleet import Fleet
@@ -35,11 +36,13 @@ class ChildCommands:
         tasks: the available tasks.
         options: the options that precede each command.
         on_node: whether this process is the single file on a node.
+        command_id: the ID that marks the runs of the command; empty for none.
     """
 
     tasks: Collection
     options: tuple[str, ...] = ()
     on_node: bool = False
+    command_id: str = ""
 
     def parse(self, tokens: Sequence[str]) -> Mapping[str, Any]:
         """Parse the command line of one task and return the value of each option. Raise UsageError if it is invalid."""
@@ -102,6 +105,7 @@ class ChildCommands:
         """Return the environment variables that make a child use the same hosts.toml and cluster."""
         variables = {**fleet.environment.variables, CLUSTER_VARIABLE: fleet.cluster}
         variables[PARENT_CLUSTER_VARIABLE] = fleet.cluster
+        variables[COMMAND_ID_VARIABLE] = self.command_id
         if not self.on_node and fleet.inventory is not None:
             path = (str(Path(__file__).parents[2]), variables.get("PYTHONPATH", ""))
             variables["PYTHONPATH"] = os.pathsep.join(filter(None, path))
