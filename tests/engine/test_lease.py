@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.runs.report import RunState
-from pvefleet.core.errors import NotNow
+from pvefleet.core.errors import NotNow, PvefleetError
 from pvefleet.engine import lease
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import Lease
@@ -18,6 +18,16 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 
 RUNS = ("20261121-032104-0001", "20261121-032104-0002")
+
+
+def test_only_the_first_of_two_resumes_with_the_same_epoch_gets_the_lease(tmp_path: Path) -> None:
+    stage = Stage(tmp_path / "stage", World(1))
+    site = stage.process("one").run_context()
+    nodes = list(site.nodes.values())
+    lease.take(Lease(RUNS[0], 2, "first@somewhere"), nodes, site.on_nodes, quorate=())
+
+    with pytest.raises(PvefleetError, match="attempt 2 has taken over this run"):
+        lease.take(Lease(RUNS[0], 2, "second@somewhere"), nodes, site.on_nodes, quorate=())
 
 
 @pytest.mark.parametrize("closed", [True, False])

@@ -9,11 +9,14 @@ import pytest
 
 from parsers import guest_conf
 from pvefleet.cluster.guest_identity import identity_of, is_same_guest
+from pvefleet.cluster.verdict import first_unmet
+from pvefleet.engine.identity_gates import ExpectedObjects, with_identity_gates
 from pvefleet.engine.object_states import observe_objects, targets_of
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.procedure import Command, Lane, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from tests.gates.capture import check_name
+from tests.gates.faults import TIMED_OUT
 from tests.gates.scenarios import SCENARIOS
 from tests.support.in_memory.world import World
 
@@ -85,3 +88,21 @@ def test_a_missing_guest_is_expected_to_stay_missing_only_until_a_step_creates_i
     seen = observe_objects(World().facts(GUEST_CONFIGS), targets_of([step]))
 
     assert seen.objects.keys() == recorded
+
+
+@pytest.mark.parametrize("reverts", [False, True])
+def test_a_step_does_not_act_on_a_guest_whose_identity_could_not_be_read(reverts: bool) -> None:
+    world = World()
+    world.vm(100, "pve01", VM)
+    start = Command("pve01", ("qm", "start", "100"), 5.0)
+    step = Step(id="start", title="start", gate=(), act=(start,), done=(), timeout=1.0, targets=(Target(100),))
+    readable = world.facts(GUEST_CONFIGS)
+    expected = ExpectedObjects(dict(observe_objects(readable, targets_of([step])).objects))
+    (lane,) = with_identity_gates([Lane((step,))], expected, reverts=reverts)
+    for node in world.nodes.values():
+        node.overrides |= {source.name: TIMED_OUT for source in GUEST_CONFIGS.sources}
+
+    verdict = first_unmet(lane.steps[0].gate, world.facts(GUEST_CONFIGS))
+
+    assert first_unmet(lane.steps[0].gate, readable).met
+    assert (verdict.met, verdict.why) == (False, "the configuration of guest 100 could not be read")
