@@ -6,7 +6,7 @@ history of the nodes can. Times are compared on the clock of the node that repor
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.task_index import Task
@@ -24,7 +24,7 @@ from pvefleet.engine.object_states import (
 )
 from pvefleet.engine.procedure import Step
 from pvefleet.engine.state_machine import Phase
-from pvefleet.engine.targets import Target
+from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.timeline import unix_time
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -33,12 +33,14 @@ from pvefleet.facts.guests.listing import GUESTS
 READS = frozenset({GUESTS, TASK_HISTORY})
 CONSENT_SECONDS = 600
 """How long consent covers what a running guest writes. A run itself waits that long for a locked guest."""
+PROMPT_SECONDS = 5
+"""A plan that is older than this has waited at a prompt. Any poll can be about this old when a command acts on it."""
 _WRITING_TASKS = {"start": "started", "restore": "restored", "rollback": "rolled back"}
 
 
 @dataclass(frozen=True, slots=True)
 class ManualChanges:
-    """The evidence about one stopped run.
+    """The evidence about one stopped run, or about a plan that has waited at a prompt.
 
     Attributes:
         started: the start of the run, which counts as the time of consent for an object that is not *recorded*.
@@ -89,20 +91,23 @@ class ManualChanges:
             return f"{target.label} is running {span(self.stopped_for)} after the run last acted"
         return ""
 
-    def why_changed(self, step: Step, target: Target) -> str:
-        """Return why the consent to discard the target's data has expired, or an empty string. Unknown counts too."""
+    def why_changed(self, step: Step, target: Target, *, or_unknown: bool = True) -> str:
+        """Return why the consent to discard the target's data has expired, or an empty string.
+
+        With *or_unknown*, a state that was not recorded or could not be read counts as changed.
+        """
         before, now = self.recorded.get(target.key), state_of(self.facts, step, target, content=True)
         if now and not now.identity:
             return ""
         if newer_data := self.why_newer_data(target):
             return newer_data
         if before is None:
-            return f"the run journal does not record the earlier state of {target.label}"
+            return f"the run journal does not record the earlier state of {target.label}" if or_unknown else ""
         if before.state.running and self._may_have_kept_running(step, target):
             return f"{target.label} may have kept running for {span(self.stopped_for)} after the run last acted"
-        if now is None or not (target.job or target.snapshot or self._is_history_known(target)):
+        if or_unknown and (now is None or not (target.job or target.snapshot or self._is_history_known(target))):
             return f"it could not be checked whether {target.label} has changed"
-        if before.state.content is None or now.content is None:
+        if now is None or before.state.content is None or now.content is None:
             return ""
         parts = [name for name, digest in now.content.items() if before.state.content.get(name) != digest]
         return f"{target.label} has changed since the plan: {listed(parts)}" if parts else ""
@@ -110,7 +115,7 @@ class ManualChanges:
     @property
     def stopped_for(self) -> int:
         """The seconds since the run last acted or got consent."""
-        return abs(unix_time(self.facts.taken_at) - unix_time(self.last_active))
+        return seconds_since(self.last_active, self.facts)
 
     def _may_have_kept_running(self, step: Step, target: Target) -> bool:
         """A guest that powers itself off leaves no task. Only a stop task or the step's lock shows when it stopped."""
@@ -149,6 +154,32 @@ class ManualChanges:
         now = unix_time(self.facts.taken_at)
         elapsed = now - unix_time(recorded.at if recorded else self.started)
         return (int(node.machine.value.clock) if node.machine.value else now) - elapsed
+
+
+def why_outdated(
+    targets: Iterable[tuple[Step, Target]], shown: Observation, shown_at: str, facts: ClusterFacts
+) -> Iterator[str]:
+    """Yield why the consent given just now does not cover the objects that were *shown* at the time *shown_at*.
+
+    A guest that was shown as running and has kept running is covered. An unknown state counts only after a long wait,
+    so that the operator can still make the change by confirming a new plan promptly.
+    """
+    recorded = {key: RecordedObject(state, shown.clocks, shown_at) for key, state in shown.objects.items()}
+    evidence = ManualChanges(facts, recorded, started=shown_at, last_active=facts.taken_at)
+    is_late = seconds_since(shown_at, facts) > CONSENT_SECONDS
+    for step, target in targets:
+        if target.key not in recorded:
+            continue
+        why = evidence.why_recreated(step, target)
+        if not why and target.access is Access.DISCARDS:
+            why = evidence.why_changed(step, target, or_unknown=is_late)
+        if why:
+            yield why
+
+
+def seconds_since(timestamp: str, facts: ClusterFacts) -> int:
+    """Return the seconds between *timestamp* and the poll of *facts*."""
+    return abs(unix_time(facts.taken_at) - unix_time(timestamp))
 
 
 @cached_per_facts

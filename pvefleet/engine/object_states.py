@@ -90,8 +90,12 @@ def observe_objects(facts: ClusterFacts, targets: Iterable[tuple[Step, Target]])
         if target.key not in objects and (state := state_of(facts, step, target, content=target.key in with_content)):
             objects[target.key] = state
     objects = {key: state for key, state in objects.items() if state.identity or key in created}
-    clocks = {node.name: int(node.machine.value.clock) for node in facts.responding_nodes if node.machine.value}
-    return Observation(objects, clocks)
+    return Observation(objects, clocks_of(facts))
+
+
+def clocks_of(facts: ClusterFacts) -> dict[str, int]:
+    """Return the Unix time on each node at the poll."""
+    return {node.name: int(node.machine.value.clock) for node in facts.responding_nodes if node.machine.value}
 
 
 def sections_to_add(step: Step, reads: Reads) -> Reads:

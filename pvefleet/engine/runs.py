@@ -19,7 +19,17 @@ from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.engine import backups, guard, journal_copies, lease, lease_storage, reverts, split_brain, stopped_runs
+from pvefleet.engine import (
+    backups,
+    guard,
+    journal_copies,
+    lease,
+    lease_storage,
+    manual_changes,
+    reverts,
+    split_brain,
+    stopped_runs,
+)
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.codec import decode, encode
@@ -28,10 +38,10 @@ from pvefleet.engine.identity_gates import with_identity_gates
 from pvefleet.engine.journal import FORMAT, OBJECTS, TAKEN, Entry, Header, step_history, taken_by, with_leftovers
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lease import Lease, LeaseHeld
-from pvefleet.engine.object_states import Observation, observe_objects, sections_for, targets_of
+from pvefleet.engine.object_states import Observation, clocks_of, observe_objects, sections_for, targets_of
 from pvefleet.engine.planning import Planned, plan_reads, plan_with_retry
 from pvefleet.engine.poller import Poller
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.engine.review import Review, reads_for, review_run
 from pvefleet.engine.run_advice import find_leftovers
 from pvefleet.engine.run_context import RunContext
@@ -114,6 +124,9 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
             raise NotNow(
                 "the cluster has changed since the plan was shown", hint="run the command again and review the new plan"
             )
+        objects = _planned_objects(planned, poller)
+        steps = [step for lane in planned.lanes for step in lane.steps]
+        _require_unchanged(steps, objects, shown=planned.facts, now=current.facts, poller=poller)
         if procedure.traits.keeps_backup:
             backups.back_up_nodes(procedure, context, run_lease, holders)
         header = _header(planned, context, run_lease, holders, confirmed)
@@ -121,7 +134,6 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         scheduler = Scheduler(context, run_lease, holders, poller, header, announcer=announcer)
         scheduler.split_brain.exempt = procedure.allowed_in_split_brain
         scheduler.shown_steps.update(step.id for step in planned.report.steps)
-        objects = _planned_objects(planned, poller)
         scheduler.expected.states.update(objects.objects)
         _start_journal(scheduler, objects, optional)
     except BaseException:
@@ -141,6 +153,22 @@ def _planned_objects(planned: Planned, poller: Poller) -> Observation:
         *((REPLICATION_CONFIG,) if REPLICATION in planned.procedure.reads else ()),
     }
     return observe_objects(planned.facts if reads <= have else poller.poll(reads), targets)
+
+
+def _require_unchanged(
+    steps: Sequence[Step], objects: Observation, *, shown: ClusterFacts, now: ClusterFacts, poller: Poller
+) -> None:
+    """Raise NotNow if a target of *steps* has changed while the plan from the facts *shown* waited at a prompt."""
+    targets = list(targets_of(steps))
+    if not targets or manual_changes.seconds_since(shown.taken_at, now) <= manual_changes.PROMPT_SECONDS:
+        return
+    facts = poller.poll(sections_for([target for _, target in targets]) | manual_changes.READS)
+    as_shown = replace(objects, clocks=clocks_of(shown))
+    if why := next(manual_changes.why_outdated(targets, as_shown, shown.taken_at, facts), ""):
+        raise NotNow(
+            f"the cluster has changed since the plan was shown: {why}",
+            hint="run the command again and review the new plan",
+        )
 
 
 def _replan(planned: Planned, poller: Poller) -> Planned:
