@@ -115,6 +115,7 @@ def _step(id: str, verb: str, guests: Sequence[ClusterGuest], commands: tuple[Co
         reads=frozenset({GUEST_CONFIGS}),
         gate=(),
         parallel=True,
+        continues_after_failure=True,
         act=commands,
         done=(partial(_has_onboot, vmids=tuple(guest.vmid for guest in guests), onboot=onboot),),
         timeout=_COMMAND_TIMEOUT,

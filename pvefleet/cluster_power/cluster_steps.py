@@ -36,7 +36,8 @@ _STABLE_SECONDS = 5.0
 _UNLOCK = f"""\
 IFS='\t' read -r run _ <{BASE}/lease && [ "$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)" = "$run" ] || exit 0
 timeout 5 rm -f {CLUSTER_LOCK}/owner
-timeout 5 rmdir {CLUSTER_LOCK}
+# A lock that stays must not prevent the power-off. A later run removes it.
+timeout 5 rmdir {CLUSTER_LOCK} || true
 """
 
 

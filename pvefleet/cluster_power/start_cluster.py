@@ -345,6 +345,7 @@ def _unlock_step(locked: Sequence[tuple[PlacedGuest, str]]) -> Step:
         reads=frozenset({GUEST_MARKS}),
         gate=(),
         parallel=True,
+        continues_after_failure=True,
         act=tuple(unlock_command(guest, (lock,)) for guest, lock in locked),
         done=tuple(partial(guest_marks.is_unlocked, node=guest.node, vmid=guest.vmid) for guest, _ in locked),
         timeout=_UNLOCK_TIMEOUT,

@@ -240,6 +240,7 @@ class RefreshNode(Procedure[RefreshPremise]):
                         partial(cluster_health.has_cluster_authkey, node=node),
                         partial(cluster_health.has_space_for_corosync, node=node),
                     ),
+                    continues_after_failure=True,  # reset-failed fails if the unit is not loaded.
                     act=(
                         Command(node, ("systemctl", "reset-failed", "corosync"), 10.0),
                         Command(node, ("systemctl", "restart", "corosync"), premise.timers.restart),

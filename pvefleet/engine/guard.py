@@ -178,13 +178,14 @@ def _append_lines(lines: Sequence[str]) -> str:
 class StepCommands:
     """The commands of one step on one node, with the journal lines to write before and after them.
 
-    A failed command does not stop the next one, because the step's checks decide afterwards. A command that refuses
-    (see ``may_refuse``) does.
+    A failed command skips the remaining ones, unless *continues_after_failure*. A command that refuses (see
+    ``may_refuse``) always does.
     """
 
     commands: Sequence[Command]
     intent: str
     result: str
+    continues_after_failure: bool = False
 
 
 def commands_script(parts: Sequence[StepCommands], *, nonce: str, before: Sequence[str] = ()) -> str:
@@ -205,13 +206,14 @@ def commands_script(parts: Sequence[StepCommands], *, nonce: str, before: Sequen
     submissions = []
     for number, part in enumerate(parts):
         queued = [command for command in part.commands if command.queued]
-        lines.append("declined=\n")
-        lines += [_run(command) for command in part.commands if not command.queued]
+        lines.append("declined= skip=\n")
+        lines += [_run(command, part.continues_after_failure) for command in part.commands if not command.queued]
+        add_result = f'[ -n "$declined" ] || results="$results\n"{shlex.quote(part.result)}'
         if queued:
             submissions.append(queued_tasks.Submission(number, part.result, queued))
-            lines.append(f'[ -n "$declined" ] || set -- "$@" {number}\n')
+            lines.append(f'if [ -z "$skip" ]; then set -- "$@" {number}; else {add_result}; fi\n')
         else:
-            lines.append(f'[ -n "$declined" ] || results="$results\n"{shlex.quote(part.result)}\n')
+            lines.append(f"{add_result}\n")
         lines.append(f'printf \'@%s %s %s\\n\' {nonce} {number} "$declined" >>"$dir/out"\n')
     if submissions:
         lines.append(queued_tasks.submit_script(submissions, nonce=nonce))
@@ -219,7 +221,7 @@ def commands_script(parts: Sequence[StepCommands], *, nonce: str, before: Sequen
     return "".join(lines)
 
 
-def _run(command: Command) -> str:
+def _run(command: Command, continues_after_failure: bool) -> str:
     source, before = "</dev/null", ""
     if command.stdin:
         before = f"printf %s {shlex.quote(base64.b64encode(command.stdin).decode())} | base64 -d | "
@@ -227,8 +229,9 @@ def _run(command: Command) -> str:
     argv = shlex.join(("timeout", "-k", "5", f"{command.timeout:g}", *command.argv))
     # The subshell holds the lock and the command does not, so that a daemon that it starts cannot keep the lock.
     run = f'{before}{argv} {source} >>"$dir/out" 2>&1 9>&-; said=$?; echo "exit $said" >>"$dir/out"'
-    refusal_check = f'[ "$?" -ne {REFUSED} ] || declined=yes\n' if command.may_refuse else ""
-    return f'[ -n "$declined" ] || ({run}; exit "$said")\n{refusal_check}'
+    on_refusal = f"{REFUSED}) declined=yes skip=yes ;; " if command.may_refuse else ""
+    on_failure = "" if continues_after_failure else "*) skip=yes ;; "
+    return f'[ -n "$skip" ] || ({run}; exit "$said")\ncase $? in 0) ;; {on_refusal}{on_failure}esac\n'
 
 
 def split_step_output(output: str, nonce: str) -> dict[int, tuple[str, bool]]:

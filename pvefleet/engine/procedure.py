@@ -75,7 +75,8 @@ class Queued:
 class Command:
     """One native command on one node.
 
-    Its exit status is recorded, but the step's checks decide about success. The only exception is ``may_refuse``.
+    A failure skips the step's remaining commands, but the step's checks decide about success. The only exception is
+    ``may_refuse``.
 
     Attributes:
         timeout: seconds after which the command is stopped on the node.
@@ -85,7 +86,8 @@ class Command:
             that the step made no change. The step's earlier commands must only prepare; later ones are skipped.
         stdin_prompt: the name of a secret, such as a password, that the operator enters and that becomes the standard
             input. Only the name is journaled.
-        queued: run the command through the node's queue. It is submitted after the step's other commands.
+        queued: run the command through the node's queue. It is submitted after the step's other commands on that node.
+            Its own failure comes too late to skip any command.
         delayed: the command only schedules its effect, such as a reboot. If the run is interrupted in this step,
             ``run.undo`` waits for the effect before it reverts the earlier steps.
     """
@@ -142,7 +144,8 @@ class Step:
         id: a name such as ``restart/pve02`` that identifies the step in the journal. It must never change.
         title: the description in the plan and in the progress output.
         gate: checks that must pass immediately before the commands run.
-        act: the commands, in order.
+        act: the commands, in order. If one fails or its outcome is unknown, the remaining commands are skipped; in a
+            ``parallel`` step, those of its node.
         done: checks for the step's own lasting effect, independent of events elsewhere. They alone decide a skip.
         timeout: seconds to wait for ``done`` and ``settled`` after acting.
         transfers: the migrations, replications or restores that the step waits for. Their progress is shown, and
@@ -157,6 +160,8 @@ class Step:
         allow_cached_facts: the gate may use a poll from a moment ago. Set this only if the commands are harmless or
             repeat the check themselves, or if the previous step ends by polling everything that the gate needs.
         parallel: the nodes act at the same time, each running its own commands in order.
+        continues_after_failure: run the remaining commands after a failed one. Set this only if each command is safe
+            without the earlier ones, such as one command per guest.
         gate_timeout: seconds to wait for a transient gate failure to clear. 0 fails immediately.
         gate_reads: further sections that only the gate needs. They are read before acting, not during verification.
         settled: checks that the cluster is healthy again. They are polled after acting and never cause a skip.
@@ -202,6 +207,7 @@ class Step:
     reads: Reads = frozenset()
     allow_cached_facts: bool = False
     parallel: bool = False
+    continues_after_failure: bool = False
     gate_timeout: float = 0.0
     gate_reads: Reads = frozenset()
     settled: tuple[Check, ...] = ()

@@ -23,6 +23,13 @@ CommandBatch = tuple[str, tuple[Command, ...]]
 _Response = CommandResult | NodeError
 
 
+class Unconfirmed(str):
+    """The result of a batch whose node has not reported how the commands ended. The value is the node's name."""
+
+
+_BatchResult = NotRun | Failed | Unconfirmed | None
+
+
 @dataclass
 class StepExecution:
     """A step whose commands are running. *answer* is why nothing was run, the first command's error, or None."""
@@ -38,9 +45,15 @@ class StepExecution:
         """The batches that may run now: the first one, or all of them if the step is parallel."""
         return self.pending if self.step.parallel else self.pending[:1]
 
-    def record_result(self, batch: CommandBatch, result: NotRun | Failed | None) -> None:
-        """Record the result of one batch."""
+    def record_result(self, batch: CommandBatch, result: _BatchResult) -> None:
+        """Record the result of one batch, and drop the batches that must not follow it."""
         self.pending = [pending for pending in self.pending if pending is not batch]
+        skips_rest = bool(self.pending) and not (self.step.parallel or self.step.continues_after_failure)
+        if isinstance(result, Unconfirmed):
+            why = f"{result} did not report the result of its commands, so the remaining commands were skipped"
+            result = Failed(why) if skips_rest else None
+        if isinstance(result, Failed) and skips_rest:
+            self.pending = []
         if isinstance(result, NotRun):
             self.pending = []
             if not self._ran or isinstance(result, Declined):
@@ -126,13 +139,13 @@ def _part(execution: StepExecution, batch: CommandBatch, context: RunContext) ->
         replace(command, stdin=context.read_secret(command.stdin_prompt)) if command.stdin_prompt else command
         for command in commands
     ]
-    return StepCommands(with_input, execution.intent.line, result.line)
+    return StepCommands(with_input, execution.intent.line, result.line, execution.step.continues_after_failure)
 
 
-def _step_results(name: str, answer: _Response | None, nonce: str, count: int) -> Sequence[NotRun | Failed | None]:
-    """Return the result of each step in a node's response. None means that no failure is known."""
+def _step_results(name: str, answer: _Response | None, nonce: str, count: int) -> Sequence[_BatchResult]:
+    """Return the result of each step in a node's response. None means that its commands have succeeded."""
     if answer is None or isinstance(answer, TimedOut | OutcomeUnknown):
-        return [None] * count
+        return [Unconfirmed(name)] * count
     if isinstance(answer, NodeError):
         return [NotRun(answer.message)] * count
     text = answer.text.strip()
@@ -143,7 +156,7 @@ def _step_results(name: str, answer: _Response | None, nonce: str, count: int) -
     if answer.exit in set(GuardStatus) - {GuardStatus.OK}:
         return [NotRun(f"{name}: {text}")] * count
     outputs = guard.split_step_output(answer.text, nonce)
-    return [_step_result(name, *outputs[number]) if number in outputs else None for number in range(count)]
+    return [_step_result(name, *outputs[number]) if number in outputs else Unconfirmed(name) for number in range(count)]
 
 
 def _step_result(name: str, text: str, declined: bool) -> Declined | Failed | None:

@@ -161,6 +161,7 @@ def _change_step(guests: Sequence[ResourceChange], through: str, id: str, title:
         reads=READS,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), is_ha_not_disarmed, *no_import),
         gate_reads=frozenset({GUESTS} if started else ()),
+        continues_after_failure=True,
         act=tuple(_commands(guests, through)),
         targets=resource_targets((guest.sid for guest in guests), Access.INTERRUPTS if stops else Access.USES),
         done=tuple(partial(has_settings, sid=guest.sid, wanted=guest.after) for guest in guests),

@@ -240,6 +240,7 @@ class JoinCluster(Procedure[JoinPremise]):
                 title=f"revoke the SSH keys of {listed(names)}, except for nodes that are cluster members",
                 reads=_READS,
                 gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
+                continues_after_failure=True,
                 act=tuple(
                     commands.revoke_key(through, newcomer.key, newcomer.pve_name) for newcomer in premise.newcomers
                 ),
@@ -344,6 +345,7 @@ class JoinCluster(Procedure[JoinPremise]):
             reads=_READS | {Login(node)},
             gate=(partial(joining.is_admitted, node=node),),
             allow_cached_facts=True,
+            continues_after_failure=True,
             act=(
                 commands.finish_join(node, premise.address, premise.host_keys, key=key_without_comment(self.login)),
                 *authorize_login,

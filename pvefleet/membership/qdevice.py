@@ -250,6 +250,7 @@ def _clean_step(premise: QdevicePremise) -> Step:
             partial(removal.is_whole_cluster_online, names=nodes),
             partial(is_not_running, node=through, task=QDEVICE_TASK),
         ),
+        continues_after_failure=True,  # pvecm fails if corosync.conf no longer has the QDevice.
         act=(remove, *clean, Command(through, ("corosync-cfgtool", "-R"), 20.0)),
         done=(partial(qnetd_checks.has_no_leftovers, nodes=nodes, through=through, task=QDEVICE_TASK),),
         settled=(partial(removal.are_remaining_nodes_healthy, staying=nodes),),

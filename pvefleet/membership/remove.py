@@ -289,6 +289,7 @@ class RemoveNode(Procedure[RemovePremise]):
                 *(partial(removal.is_removed_from_nodelist, pve_name=name, staying=staying) for name in names),
                 partial(removal.are_remaining_nodes_healthy, staying=staying),
             ),
+            continues_after_failure=True,
             act=tuple(
                 Command(
                     removed[0].through,

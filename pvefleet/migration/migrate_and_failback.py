@@ -419,6 +419,7 @@ def _clear_step(guest: Migration) -> Step:
         title=f"remove the old cloud-init image of guest {guest.vmid} on {guest.target}",
         reads=frozenset({ZFS}),
         gate=(),
+        continues_after_failure=True,
         act=tuple(Command(guest.target, ("zfs", "destroy", name), COMMAND_TIMEOUT) for name in guest.in_the_way),
         targets=(Target(guest.vmid),),
         done=(partial(salvage.datasets_are_absent, node=guest.target, datasets=guest.in_the_way),),

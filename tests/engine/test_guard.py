@@ -132,6 +132,28 @@ def test_queued_commands_start_after_the_other_commands_of_their_step_unless_one
     assert sorted(line for line in journal if line.startswith("end")) == ["end a", "end c"]
 
 
+@pytest.mark.parametrize("continues", [False, True])
+def test_a_failed_command_skips_the_later_and_the_queued_commands_of_its_own_step(
+    tmp_path: Path, continues: bool
+) -> None:
+    (tmp_path / "lease").write_text("run\t1\tme\n")
+    (tmp_path / "runs" / "run").mkdir(parents=True)
+    fail, echo = Command("pve01", ("false",), 5.0), Command("pve01", ("echo", "ran"), 5.0)
+    task = Command("pve01", ("true",), 5.0, queued=Queued("a", 9.0, 1, keep_record=True))
+    parts = [StepCommands((fail, echo, task), "begin a", "end a", continues), StepCommands((echo,), "begin b", "end b")]
+
+    script = commands_script(parts, nonce="7").replace(BASE, str(tmp_path))
+    argv = ["/bin/sh", "-s", "--", "run", "1", "2"]
+    result = subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=True)
+
+    assert split_step_output(result.stdout, "7") == {
+        0: ("exit 1\nran\nexit 0\nexit 0\n" if continues else "exit 1\n", False),
+        1: ("ran\nexit 0\n", False),
+    }
+    assert (tmp_path / "tasks" / "a").exists() is continues
+    assert {"end a", "end b"} <= set((tmp_path / "runs" / "run" / "journal").read_text().splitlines())
+
+
 @pytest.mark.parametrize("paused", [False, True])
 def test_the_guard_script_writes_pending_journal_entries_even_if_the_run_is_paused(
     tmp_path: Path, paused: bool

@@ -16,6 +16,7 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.state_machine import Failed, NotRun
 from pvefleet.engine.step_execution import StepExecution
+from tests.support.in_memory.call import Call, Interrupted
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 
@@ -28,7 +29,7 @@ def stage(tmp_path: Path) -> Stage:
     return Stage(tmp_path / "stage", World(3))
 
 
-def execute_step(stage: Stage, *, parallel: bool) -> tuple[StepExecution, list[list[str]]]:
+def execute_step(stage: Stage, *, parallel: bool, continues: bool = False) -> tuple[StepExecution, list[list[str]]]:
     """Run the commands, and return the execution and, for each round, the nodes that worked at the same time."""
     site, rounds = stage.process("one").run_context(), list[list[str]]()
     on_nodes = site.on_nodes
@@ -40,6 +41,7 @@ def execute_step(stage: Stage, *, parallel: bool) -> tuple[StepExecution, list[l
     reachable = [site.nodes[name] for name in ("pve01", "pve02") if not stage.world[name].unreachable]
     lease.take(LEASE, reachable, on_nodes, quorate=())
     step = Step(id="restart", title="restart", gate=(), act=COMMANDS, done=(), timeout=1.0, parallel=parallel)
+    step = replace(step, continues_after_failure=continues)
     execution = StepExecution(
         step, Entry(1, 1, "2026-11-21T03:21:05Z", "restart", "intent"), step_execution.command_batches(step)
     )
@@ -68,3 +70,38 @@ def test_a_parallel_step_that_ran_on_only_one_node_counts_as_failed_not_as_not_r
 
     assert isinstance(answer, Failed)
     assert not isinstance(answer, NotRun)
+
+
+@pytest.mark.parametrize(
+    ("parallel", "continues", "nodes"),
+    [
+        (False, False, ["pve01"]),
+        (True, False, ["pve01", "pve02"]),
+        (False, True, ["pve01", "pve01", "pve02"]),
+        (True, True, ["pve01", "pve01", "pve02"]),
+    ],
+)
+def test_a_failed_command_skips_the_remaining_commands_unless_its_step_continues(
+    stage: Stage, parallel: bool, continues: bool, nodes: list[str]
+) -> None:
+    stage.fail("^systemctl restart", "the unit is masked", node="pve01", times=1)
+
+    answer = execute_step(stage, parallel=parallel, continues=continues)[0].answer
+
+    assert answer == Failed("pve01 reported: the unit is masked (exit status 255)")
+    assert sorted(node for node, _ in stage.commands_run) == nodes
+
+
+@pytest.mark.parametrize("continues", [False, True])
+def test_an_unknown_outcome_skips_the_commands_on_other_nodes_unless_the_step_continues(
+    stage: Stage, continues: bool
+) -> None:
+    def lose_connection(_call: Call) -> None:
+        raise Interrupted
+
+    stage.on("^systemctl restart", lose_connection, times=1)
+
+    execution, rounds = execute_step(stage, parallel=False, continues=continues)
+
+    assert len(rounds) == (3 if continues else 1)
+    assert continues or "pve01 did not report the result" in str(execution.answer)

@@ -117,6 +117,7 @@ def start_step(
             *(_idle(tasks) if check_earlier_tasks else ()),
             no_import,
         ),
+        continues_after_failure=True,
         act=tuple(start.command for start in starts),
         targets=tuple(Target(start.vmid, task="" if done else "start") for start in starts),
         diagnosis=start_diagnosis(start.vmid for start in starts),
@@ -156,6 +157,7 @@ def stop_step(
         title=title,
         reads=READS | reads,
         gate=(*gate, *_idle(tasks)),
+        continues_after_failure=True,
         act=tuple(
             guest.command("shutdown", "--timeout", str(timeout), *options, max_parallel=MAX_PARALLEL)
             for guest, timeout in timeouts.items()

@@ -66,6 +66,7 @@ def disable_step(node: str, jobs: Sequence[str]) -> Step:
         reads=frozenset({REPLICATION_CONFIG}),
         gate=(partial(is_pmxcfs_writable, node=node),),
         gate_timeout=_TIMEOUT,
+        continues_after_failure=True,
         act=tuple(Command(node, ("pvesr", "disable", job), _TIMEOUT) for job in jobs),
         targets=guests_of_jobs(jobs),
         done=(partial(have_state, node=node, jobs=jobs, disabled=True),),
