@@ -12,11 +12,12 @@ from enum import StrEnum
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.verdict import Check
+from pvefleet.cluster.verdict import Check, Verdict
 from pvefleet.core.formatting import listed
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import Access, Target, job_targets
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests.placement.replica_fit import REPLICA_READS, enabling_loses_no_data
@@ -76,6 +77,12 @@ _TITLE_SUFFIXES = {
 }
 _MARKS = {RemovalMode.DELETE: "full", RemovalMode.KEEP: "local"}
 """The ``remove_job`` values with which replication.cfg marks a job for removal by the scheduler."""
+_ENABLE_MARKED = """\
+mark=$(timeout 10 sed -n "/^local: $1\\$/,/^\\$/s/^[[:space:]]*remove_job //p" /etc/pve/replication.cfg)
+[ "$mark" = "$2" ] || { echo "job $1 is not marked for removal and stays disabled"; exit 1; }
+exec pvesr enable "$1"
+"""
+"""Enables the job $1 if it has the mark $2. A marked job never replicates, but any other job would overwrite data."""
 
 
 def _step(
@@ -196,10 +203,15 @@ def delete_step(jobs: Sequence[OldJob], mode: RemovalMode, *, through: str, step
     for job in jobs:
         act.append(Command(through, ("pvesr", "delete", job.id, *_OPTIONS[mode]), COMMAND_TIMEOUT))
         if job.disabled and mode is not RemovalMode.FORGET:
-            # Schedulers older than April 2025 never remove a disabled job. Enabling is safe: a marked job never runs.
-            act.append(Command(through, ("pvesr", "enable", job.id), COMMAND_TIMEOUT))
+            act.append(_enable_marked_command(job.id, _MARKS[mode], through))
     ids = tuple(job.id for job in jobs)
     gone = partial(replication_jobs.jobs_are_removed, jobs=ids)
+    done: tuple[Check, ...] = (gone,)
+    if mode in _MARKS:
+        done = (
+            partial(replication_jobs.jobs_marked_for_removal, jobs=ids, how=_MARKS[mode]),
+            *(partial(_is_enabled_or_removed, job=job.id) for job in jobs if job.disabled),
+        )
     last_copy_gate = (partial(last_copy.data_survives_job_removal, jobs=ids),) if mode is RemovalMode.DELETE else ()
     return Step(
         id=step_id or f"delete/{ids[0]}",
@@ -207,15 +219,25 @@ def delete_step(jobs: Sequence[OldJob], mode: RemovalMode, *, through: str, step
         reads=READS,
         gate_reads=REPLICA_READS if mode is RemovalMode.DELETE else frozenset(),
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *last_copy_gate),
+        continues_after_failure=True,
         act=tuple(act),
         targets=tuple(target for job in ids for target in job_targets(job, Access.DISCARDS)),
-        done=(
-            partial(replication_jobs.jobs_marked_for_removal, jobs=ids, how=_MARKS[mode]) if mode in _MARKS else gone,
-        ),
+        done=done,
         settled=(gone,),
         timeout=REMOVAL_TIMEOUT,
         atomic=True,
     )
+
+
+def _enable_marked_command(job: str, mark: str, through: str) -> Command:
+    """Return the command that enables a job, because schedulers older than April 2025 never remove a disabled job."""
+    argv = ("/bin/sh", "-c", _ENABLE_MARKED, "pvefleet-enable-marked", job, mark)
+    return Command(through, argv, COMMAND_TIMEOUT, note=f"pvesr enable {job}, if the job is marked for removal")
+
+
+def _is_enabled_or_removed(facts: ClusterFacts, *, job: str) -> Verdict:
+    removed = replication_jobs.jobs_are_removed(facts, jobs=(job,))
+    return removed if removed.met else replication_jobs.job_is_enabled(facts, job=job)
 
 
 def _update_options(before: JobSettings, after: JobSettings) -> Iterator[str]:
