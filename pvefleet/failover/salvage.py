@@ -10,18 +10,21 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import count
 from shlex import quote
 from typing import ClassVar
 
-from pvefleet.cluster.replicas.model import effective_target, has_no_zfs
+from pvefleet.cluster.replicas.model import ReplicationView, effective_target, has_no_zfs
 from pvefleet.cluster.replicas.target_only import (
     Pool,
     describe_writes,
+    other_disks,
     pool_of,
     replicated_datasets,
     target_only_data_in_pools,
     unavailable_for_guest,
 )
+from pvefleet.cluster.replicas.volumes import refers_to
 from pvefleet.cluster.unreplicated import displaced_guests
 from pvefleet.cluster.verdict import MET, Verdict, is_blocked, unmet
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
@@ -88,17 +91,33 @@ def volumes_to_salvage(facts: ClusterFacts, node: str, selector: str) -> tuple[S
         if vmid not in chosen or owner == node or owner_pool is None or disks_missing_on_owner(facts, vmid):
             continue
         if data := target_only_data_in_pools(strict, leading.get(vmid, f"{vmid}-0"), (owner, owner_pool), (node, pool)):
-            volumes = [*replicated_datasets(vmid, view.configs[vmid], view.storages).values()]
-            volumes += [volume.dataset for volume in data if volume.unreferenced]
-            found += [_salvaged_volume(vmid, dataset, pool) for dataset in volumes if dataset in pool.datasets]
+            stale = {volume.dataset for volume in data if volume.stale}
+            found += [_salvaged_volume(vmid, dataset, pool) for dataset in _old_disks(view, vmid, pool, stale)]
     return tuple(found)
 
 
+def _old_disks(view: ReplicationView, vmid: int, pool: Pool, stale: Collection[str]) -> list[str]:
+    """Return the guest's replicated disks in *pool*, its *stale* disks, and its disks that no guest refers to.
+
+    A disk that another guest of that node uses keeps its name.
+    """
+    volumes = replicated_datasets(vmid, view.configs[vmid], view.storages or {})
+    datasets = [dataset for dataset in volumes.values() if dataset in pool.datasets]
+    for dataset, volume in other_disks(view, vmid, volumes, pool).items():
+        users = [other for other, conf in view.configs.items() if refers_to(conf, volume)]
+        is_in_use = any(view.node_of(user) == pool.node for user in users)
+        if not users or (dataset in stale and not is_in_use):
+            datasets.append(dataset)
+    return datasets
+
+
 def _salvaged_volume(vmid: int, dataset: str, pool: Pool) -> SalvagedVolume:
-    """Return a volume with its new name, which belongs to no guest and differs for each outage of the node."""
+    """Return a volume with its new name, which belongs to no guest and has the time of its last replication."""
     parent, _, name = dataset.rpartition("/")
     last = max((replication_time_of(snapshot.name) or 0 for snapshot in pool.snapshots.get(dataset, ())), default=0)
-    return SalvagedVolume(vmid, dataset, f"{parent}/salvage-{last}-{name}", pool.datasets[dataset].reservation)
+    names = (f"{parent}/salvage-{number}-{name}" for number in count(last))
+    aside = next(candidate for candidate in names if candidate not in pool.datasets)
+    return SalvagedVolume(vmid, dataset, aside, pool.datasets[dataset].reservation)
 
 
 def _unread(facts: ClusterFacts) -> str:

@@ -140,7 +140,7 @@ def unreplicated_data_lines(facts: ClusterFacts, view: ReplicationView, job: Rep
     """Yield a warning if the replica is more than a copy, as on a node that has returned after a failover."""
     target = effective_target(view, job)
     found = target_only_data(facts, job.id, source=view.node_of(job.guest), target=target) or ()
-    if lost := [data.description for data in found if data.written or data.snapshots or data.unreferenced]:
+    if lost := [data.description for data in found if data.written or data.snapshots or data.stale]:
         yield from (f"data that exists only on {target} is deleted too: {description}" for description in lost)
         yield f"to keep that data, first run: {PROGRAM} guest.salvage {target} --guests {job.guest}"
 

@@ -2,7 +2,8 @@
 
 A run makes the target an exact copy of the source. ``zfs recv -F`` rolls the target's volumes back to the newest common
 snapshot and removes what the source does not have. A former owner of the guest therefore loses everything that it wrote
-after its last replication.
+after its last replication. Before the transfer, ``pvesr prepare-local-job`` also deletes each *stale* volume on the
+target: a volume of the guest that has a snapshot of the job, but that the run does not replicate.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import ReplicationView, replication_view
 from pvefleet.cluster.replicas.unavailable_pools import UnavailablePool, unavailable_pool
-from pvefleet.cluster.replicas.volumes import REPLICABLE, dataset_of, first_volume, is_volume, replicated_volumes
+from pvefleet.cluster.replicas.volumes import REPLICABLE, dataset_of, replicated_volumes
 from pvefleet.core.formatting import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replica_files import REPLICA_FILES, FileScan
 from pvefleet.facts.storage.zfs import ZFS, Dataset, VolumeSnapshot
 
-_GUEST_DISK = re.compile(r"/(?:vm|subvol)-([0-9]+)-disk-[^/]*$")
+_GUEST_DISK = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-(?!state-|cloudinit$)[^/]*$")
 _INTERNAL = "__replicate_"
 
 
@@ -38,7 +39,7 @@ class TargetOnlyData:
         snapshots: the snapshots that only the target has, oldest first.
         unrelated: the two volumes have no common snapshot. A run then fails and destroys nothing.
         may_be_harmless: the volume is a file system in which no changed file is known to account for *written*.
-        unreferenced: the guest's configuration no longer has the volume, so a run may delete it.
+        stale: the job no longer replicates the volume, so a run deletes it.
     """
 
     volume: str
@@ -47,12 +48,12 @@ class TargetOnlyData:
     snapshots: tuple[str, ...]
     unrelated: bool
     may_be_harmless: bool = False
-    unreferenced: bool = False
+    stale: bool = False
 
     @property
     def description(self) -> str:
         """The dataset and its data, as a line of evidence."""
-        parts = ["the guest's configuration no longer has this volume"] if self.unreferenced else []
+        parts = ["the guest no longer replicates this volume, so a run deletes it"] if self.stale else []
         parts += [describe_writes(self.written, may_be_harmless=self.may_be_harmless)] if self.written else []
         parts += [f"snapshots {', '.join(self.snapshots)}"] if self.snapshots else []
         return f"{self.dataset}: {'; '.join(parts)}"
@@ -191,8 +192,10 @@ def target_only_data_in_pools(
     tried, entry = _last_try(view, job, source[0], target[0]), _find_job(view, job)
     may_have_run = entry is None or _may_have_run_on(view, entry, target[0])
     found = tuple(_compare_volumes(volumes, source[1], target[1], usable, tried, may_have_run))
-    if may_have_run and any(name in target[1].datasets for name in volumes.values()):
-        found += tuple(_unreferenced_volumes(view, vmid, volumes, target[1]))
+    if may_have_run:
+        # The ID of a job that does not exist yet, or any more, says nothing about the snapshots on the target.
+        prefix = f"{_INTERNAL}{job}_" if entry else f"{_INTERNAL}{vmid}-"
+        found += tuple(_stale_volumes(view, vmid, prefix, volumes, source[1], target[1]))
     return found
 
 
@@ -227,23 +230,34 @@ def _may_have_run_on(view: ReplicationView, job: ReplicationJob, target: str) ->
     return state is None or not state.last_sync
 
 
-def _unreferenced_volumes(
-    view: ReplicationView, vmid: int, volumes: Mapping[str, str], pool: Pool
+def _stale_volumes(
+    view: ReplicationView, vmid: int, prefix: str, volumes: Mapping[str, str], source: Pool, target: Pool
 ) -> Iterator[TargetOnlyData]:
-    """Yield the guest's disks in *pool* that no guest refers to, such as a disk that was detached after a recovery."""
+    """Yield the stale volumes that are more than a replica. *prefix* begins the names of the job's snapshots.
+
+    Such a volume is a disk that was detached after a recovery, or the old disk of a guest that was restored under
+    another volume name.
+    """
+    for dataset, volume in other_disks(view, vmid, volumes, target).items():
+        snapshots = target.snapshots.get(dataset, ())
+        if not any(snapshot.name.startswith(prefix) for snapshot in snapshots):
+            continue
+        written = target.datasets[dataset].written
+        on_source = {snapshot.guid for snapshot in source.snapshots.get(dataset, ())}
+        if written or snapshots[-1].guid not in on_source:
+            yield TargetOnlyData(volume, dataset, written, (), unrelated=False, stale=True)
+
+
+def other_disks(view: ReplicationView, vmid: int, volumes: Mapping[str, str], pool: Pool) -> Mapping[str, str]:
+    """Map the guest's disks in *pool* that are not among its replicated *volumes* from dataset to volume name."""
+    storages = [storage for storage in (view.storages or {}).values() if storage.type == REPLICABLE]
+    found = {}
     for dataset in sorted(set(pool.guest_disks.get(vmid, ())).difference(volumes.values())):
         root, _, name = dataset.rpartition("/")
-        storages = (storage for storage in (view.storages or {}).values() if storage.type == REPLICABLE)
-        names = [f"{storage.id}:{name}" for storage in storages if storage.get("pool") == root]
-        if names and not any(_refers_to(conf, names) for conf in view.configs.values()):
-            yield TargetOnlyData(names[0], dataset, 0, (), unrelated=False, unreferenced=True)
-
-
-def _refers_to(conf: GuestConf, volumes: list[str]) -> bool:
-    sections = (conf.options, conf.pending, *(snapshot.options for snapshot in conf.snapshots))
-    used = (first_volume(value) for options in sections for key, value in options if is_volume(key))
-    # The name of a linked clone also has its base volume.
-    return any(re.sub(":.*/", ":", volume) in volumes for volume in used)
+        storage = next((storage for storage in storages if storage.get("pool") == root), None)
+        if storage is not None:
+            found[dataset] = f"{storage.id}:{name}"
+    return found
 
 
 def _last_try(view: ReplicationView, job: str, source: str, target: str) -> str:

@@ -104,6 +104,14 @@ def _is_own(vmid: int, name: str) -> bool:
     return int(match[1]) == vmid if match else ":iso/" not in name
 
 
+def refers_to(conf: GuestConf, volume: str) -> bool:
+    """Check that the configuration, its pending changes or one of its snapshots has *volume*."""
+    sections = (conf.options, conf.pending, *(snapshot.options for snapshot in conf.snapshots))
+    used = (first_volume(value) for options in sections for key, value in options if is_volume(key))
+    # The name of a linked clone also has its base volume.
+    return any(re.sub(":.*/", ":", name) == volume for name in used)
+
+
 def local_disks(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage]) -> Iterator[Volume]:
     """Yield the local volumes of a configuration or snapshot.
 

@@ -7,7 +7,7 @@ from functools import partial
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.replicas.target_only import pool_of, replicated_datasets, target_only_data, unavailable_for_guest
+from pvefleet.cluster.replicas.target_only import target_only_data, unavailable_for_guest
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Lane, Step
@@ -43,14 +43,10 @@ def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
         return unmet(f"guest {vmid} is held, or has moved to {target}")
     if unavailable := unavailable_for_guest(facts, target, vmid):
         return unmet(unavailable.explanation)
-    unreplicated, pool = target_only_data(facts, job, source=source, target=target), pool_of(facts, target)
-    if unreplicated is None or pool is None or view.storages is None:
+    unreplicated = target_only_data(facts, job, source=source, target=target)
+    if unreplicated is None:
         return unmet(f"the volumes of guest {vmid} could not be compared")
-    datasets = set(replicated_datasets(vmid, view.configs[vmid], view.storages).values())
-    # A run also deletes those volumes of the guest that it does not replicate.
-    prefixes = (f"vm-{vmid}-disk-", f"subvol-{vmid}-disk-")
-    stale = {name for name in pool.datasets if name.rpartition("/")[2].startswith(prefixes)} - datasets
-    return unmet(f"{target} has data of guest {vmid} that {source} lacks") if unreplicated or stale else MET
+    return unmet(f"{target} has data of guest {vmid} that {source} lacks") if unreplicated else MET
 
 
 def _stays_disabled(facts: ClusterFacts, *, job: str) -> Verdict:

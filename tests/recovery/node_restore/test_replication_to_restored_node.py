@@ -23,7 +23,12 @@ def answer_zfs_with(status: int) -> Callable[[RebuildWorld], None]:
         pytest.param(lambda _: None, "", id="plain replica"),
         pytest.param(lambda world: world.pools.volume(NODE, DISK, written=4096), "pve01 lacks", id="written"),
         pytest.param(lambda world: world.pools.snapshot(DISK, "manual", 60, NODE), "pve01 lacks", id="snapshot"),
-        pytest.param(lambda world: world.pools.volume(NODE, "vm-102-disk-1"), "pve01 lacks", id="further disk"),
+        pytest.param(
+            lambda world: world.pools.snapshot("vm-102-disk-1", "__replicate_102-0_1__", 600, NODE),
+            "pve01 lacks",
+            id="further disk that the job has replicated",
+        ),
+        pytest.param(lambda world: world.pools.volume(NODE, "vm-102-disk-1"), "", id="further disk outside the job"),
         pytest.param(lambda world: world.hold(102), "is held", id="held"),
         pytest.param(answer_zfs_with(0), "not imported", id="pool missing"),
         pytest.param(answer_zfs_with(124), "could not be compared", id="timeout"),
