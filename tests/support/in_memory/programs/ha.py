@@ -194,6 +194,9 @@ class HaDaemons:
         for sid, options in resources.items():
             options |= {"node": owner} if (owner := owners.get(int(sid[3:]))) else {}
         groups = files.groups()
+        for options in resources.values():
+            if (group := groups.get(options.get("group", ""))) and group.options.get("nofailback") == "1":
+                options["failback"] = "0"
         rules = from_groups(groups, resources) if groups or release < versions.RULES else from_rules(files.rules())
         commands, world.ha.commands = files.commands(), ""
         before = {sid: (service, service.get("uid")) for sid, service in self.manager.services.items()}
