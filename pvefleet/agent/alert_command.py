@@ -22,9 +22,11 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, Undelivered, UsageError
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
+from pvefleet.facts.advice_needs import SALVAGE_DATA
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE, WAIVERS_FILE, Channel
 from pvefleet.facts.backup.backups import CACHED_BACKUP_LIST
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import CheckReport
@@ -99,6 +101,8 @@ def _check_cluster(fleet: Fleet, problems: list[str]) -> _Check:
         waivers = ()
         problems.append(f"the waivers were ignored: {error.message}")
     facts = fleet.facts(*checked_sections(), CACHED_BACKUP_LIST)
+    if unsynced_replicas(facts):
+        facts = fleet.facts(*checked_sections(), CACHED_BACKUP_LIST, *SALVAGE_DATA.sections)
     policy = fleet.policy
     report = check_report(facts, waivers=waivers, rpo_seconds=policy.rpo_seconds, objectives=policy.guest_objectives)
     return _Check(fleet, facts, report, began)

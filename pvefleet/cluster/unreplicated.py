@@ -12,12 +12,12 @@ from shlex import quote
 
 from parsers.ha_groups_cfg import HaGroup
 from parsers.ha_resources_cfg import HaResource
-from parsers.ha_rules_cfg import HaRule
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.black_box import last_seen_guests
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.possible_moves import HaMove, MoveCause, moves_when_armed
 from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -78,8 +78,8 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
     leading = [job for job in jobs if not job.remove_job and _leads_to(job, owners.get(job.guest, target), target)]
     if not leading:
         return
-    ha, remembered = build_ha_model(facts), last_seen_guests(facts, node)
-    resources = {resource.vmid: resource for resource in (ha.resources or {}).values()}
+    remembered = last_seen_guests(facts, node)
+    moves = {(move.vmid, move.cause is MoveCause.BALANCER) for move in _ha_moves(facts) if move.node == node}
     synced = {name: _synced_guests(other, target) for name, other in nodes.items()}
     syncing = {name: _syncing_guests(other, target) for name, other in nodes.items()}
     replicated = {name: _guests_with_snapshots(other) for name, other in nodes.items()}
@@ -96,10 +96,15 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
             owner=name,
             confirmed=done is not None or was_there,
             new_job=held is not None and job.guest not in held and not was_there,
-            fails_back=job.guest in resources and _fails_back(ha, resources[job.guest], name, node),
-            rebalances=job.guest in resources and _is_load_balanced(ha, resources[job.guest]),
+            fails_back=(job.guest, False) in moves,
+            rebalances=(job.guest, True) in moves,
             running=job.guest in syncing.get(owner, ()),
         )
+
+
+@cached_per_facts
+def _ha_moves(facts: ClusterFacts) -> frozenset[HaMove]:
+    return moves_when_armed(build_ha_model(facts))
 
 
 @cached_per_facts
@@ -253,35 +258,6 @@ def failback_enabled(ha: HaModel, resource: HaResource) -> bool:
     if group := failback_group(ha, resource):
         return not group.nofailback
     return ha.all_support_rules is not False and resource.failback is not False
-
-
-def _is_load_balanced(ha: HaModel, resource: HaResource) -> bool:
-    return ha.files is not None and ha.files.options.auto_rebalance and resource.state != "ignored"
-
-
-def _fails_back(ha: HaModel, resource: HaResource, owner: str, node: str) -> bool:
-    """Whether a group or rule of the resource, or of a resource that it is kept together with, prefers *node*."""
-    if not failback_enabled(ha, resource):
-        return False
-    if group := failback_group(ha, resource):
-        return _priority(group, node) > _priority(group, owner)
-    rules = [rule for rule in ha.rules or () if not rule.disabled]
-    together = {resource.sid}
-    for rule in rules:
-        if rule.type == "resource-affinity" and rule.affinity == "positive" and resource.sid in rule.resources:
-            together.update(rule.resources)
-    return any(
-        _priority(rule, node) > _priority(rule, owner)
-        for rule in rules
-        if rule.type == "node-affinity" and not together.isdisjoint(rule.resources)
-    )
-
-
-def _priority(rule: HaGroup | HaRule, node: str) -> int:
-    priorities = {name: priority or 0 for name, priority in rule.nodes}
-    if isinstance(rule, HaRule) and rule.affinity == "negative":
-        return -1 if node in priorities else 0
-    return priorities.get(node, -1)
 
 
 def _jobs_and_owners(facts: ClusterFacts) -> tuple[tuple[ReplicationJob, ...], dict[int, str]]:

@@ -17,6 +17,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import HOST_RESOURCES
 from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.facts.host.services import UNIT_JOURNALS
 from pvefleet.facts.isolation import ISOLATION
 from pvefleet.facts.pve.ha import HA
@@ -90,12 +91,13 @@ REPAIR_MIGRATION = AdviceNeed(
 )
 REPAIR_BACKUP = AdviceNeed((LOCAL_VOLUMES, ZFS), _has_a_failed_backup)
 POWER_ON_NODE = AdviceNeed((REPLICATION, HA, BLACK_BOX), _is_a_node_missing)
+SALVAGE_DATA = AdviceNeed((GUEST_CONFIGS, ZFS, HA), lambda facts: bool(unsynced_replicas(facts)))
 START_UNLOCKED_GUEST = AdviceNeed((GUESTS, HELD_GUESTS), _has_a_lock_without_task)
 RECONNECT_NODE = AdviceNeed((ISOLATION,))
 START_SERVICE = AdviceNeed((UNIT_JOURNALS,))
 RUN_A_CHANGE = AdviceNeed((RUNS,))
 NEEDS = (
     *(POWER_ON_NODE, START_UNLOCKED_GUEST, RECONNECT_NODE, START_SERVICE, RUN_A_CHANGE),
-    *(REPAIR_JOB, REPAIR_START, REPAIR_MIGRATION, REPAIR_BACKUP),
+    *(REPAIR_JOB, REPAIR_START, REPAIR_MIGRATION, REPAIR_BACKUP, SALVAGE_DATA),
 )
 IN_FIRST_POLL = frozenset(section for need in NEEDS if need.occurs is None for section in need.sections)

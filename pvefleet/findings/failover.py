@@ -125,7 +125,8 @@ UNREPLICATED_DATA = Kind(
     "FOV-W-0020",
     "a node has unreplicated data of a guest",
     "The guest ran on this node until the node failed. The next replication to the node, including the one that "
-    "starts a migration, overwrites the old disks and their unreplicated data.",
+    "starts a migration, overwrites the old disks and their unreplicated data. HA starts such a migration by itself "
+    "for a failback, for load balancing, or to empty a node in maintenance mode, even if the job is disabled.",
     manual_step("add --accept FOV-W-0020:{subject}='why'", condition="To discard the data"),
     pvefleet_step(
         "rename the old disks first",

@@ -18,7 +18,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.findings.replication import (
     GUEST_NOT_AT_JOB_SOURCE,
     JOB_BEING_REMOVED,
@@ -85,11 +84,6 @@ _RUN_IN_PROGRESS = (
     pvefleet_step("Show its log", "pvefleet replication.log --job {subject}"),
 )
 _FREE_SPACE = manual_step("Free up space on {node}")
-_SALVAGE = (
-    pvefleet_step("Disable the job before its next attempt", "pvefleet replication.disable {subject}"),
-    pvefleet_step("Save the unreplicated data", "pvefleet guest.salvage --node {node} --guests {guest}"),
-    pvefleet_step("Enable the job again", "pvefleet replication.enable {subject}"),
-)
 _RUN_AGAIN = pvefleet_step("Then run the job", "pvefleet replication.run {subject}")
 _RETRY = pvefleet_step("run the job again", _RUN_AGAIN.command, condition="If the logged error was temporary")
 _KEEP_DISABLED = (
@@ -286,13 +280,8 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
         message = f"{_job_name(row)} from {row.source} to {row.target} has failed {times}: {row.reason}"
         kind = REPLICATION_KEEPS_FAILING if row.fail_count >= _PERSISTENT_FAILURES else REPLICATION_FAILED
         read_log, *alternatives = kind.fix
-        if (endangered := _endangered_by_retry(facts, view, row)) is None:
-            evidence.append(f"it was not checked whether the next run overwrites unreplicated data on {row.target}")
         if _cannot_run_now(view, row):
             fix: Fix = ()
-        elif endangered:
-            yield _overwrite_finding(row, endangered)
-            fix = (read_log,)
         elif cause := _cause(facts, row):
             evidence.insert(0, f"cause: {cause.why}")
             fix = (*cause.fix, _RUN_AGAIN)
@@ -305,28 +294,6 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
         evidence = [f"{row.job or row.guest} from {row.source}: {_age(row)}" for row in jobs]
         message = f"{count(len(jobs), 'replication job')} cannot run until target node {target} is back online"
         yield REPLICATION_TARGET_OFFLINE.finding(target, message, evidence, job=jobs[0].job)
-
-
-def _endangered_by_retry(facts: ClusterFacts, view: ReplicationView, row: JobRow) -> list[str] | None:
-    """Describe the unreplicated data on a job's target, from which the guest was recovered; None if unknown."""
-    from pvefleet.cluster.replicas.target_only import target_only_data
-
-    owner = view.owners.get(row.source or "")
-    state = owner.states.get((row.guest, row.target)) if owner and owner.states else None
-    if not (row.job and row.source and state) or state.last_sync:
-        return []
-    replicas = view.owners[row.target].replication_snapshots if row.target in view.owners else None
-    if replicas is not None and not any(datasets_of_guest(replicas, row.guest)):
-        return []
-    found = target_only_data(with_advice_facts(facts), row.job, source=row.source, target=row.target)
-    return None if found is None else [data.description for data in found if not data.unrelated]
-
-
-def _overwrite_finding(row: JobRow, evidence: Sequence[str]) -> Finding:
-    message = f"the next run of {_job_name(row)} would overwrite data that exists only on {row.target}"
-    return REPLICATION_OVERWRITES_DATA.finding(
-        row.job, message, evidence, fix=_SALVAGE, node=row.target, guest=row.guest
-    )
 
 
 def _cause(facts: ClusterFacts, row: JobRow) -> Obstacle | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -16,7 +16,8 @@ from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
 from pvefleet.cluster.nodes.separated import separated_nodes
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.quorum.state import corosync_findings, quorum_findings
-from pvefleet.cluster.replicas.model import ReplicationView, replication_view
+from pvefleet.cluster.replicas.model import ReplicationView, effective_target, replication_view
+from pvefleet.cluster.replicas.unsalvaged import unsalvaged_findings
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
 from pvefleet.cluster.unreplicated import power_on_findings
 from pvefleet.core.finding import Finding
@@ -88,6 +89,7 @@ def replication_report(
     view = replication_view(facts)
     rows = job_rows(view)
     findings = _cluster_findings(facts, members)
+    wanted = None
     if selector is not None and (selector.text != ALL_GUESTS or on):
         chosen = match_guests(facts, selector, on)
         findings += [finding for finding in chosen.findings if finding.code == GUESTS_SKIPPED_BY_UNKNOWN_TERM]
@@ -98,7 +100,7 @@ def replication_report(
             configs = {vmid: conf for vmid, conf in view.configs.items() if vmid in wanted}
             view = replace(view, jobs=jobs, configs=configs)
             rows = tuple(row for row in rows if row.guest in wanted)
-    findings += _findings(facts, members, view, rows, rpo_seconds)
+    findings += _findings(facts, members, view, rows, rpo_seconds, wanted)
     return ReplicationReport(
         **common_fields(facts, (*findings, *last_seen_findings(facts))),
         summary=_summary(view, rows),
@@ -123,22 +125,38 @@ def _findings(
     view: ReplicationView,
     rows: Sequence[JobRow],
     rpo_seconds: float | None,
+    vmids: Collection[int] | None = None,
 ) -> tuple[Finding, ...]:
     ha = build_ha_model(facts) if any(node.ha is not None for node in facts.responding_nodes) else None
     power_on = tuple(power_on_findings(facts))
     explained = _explained_by_nodes(facts, view, power_on)
+    unsalvaged = unsalvaged_findings(facts)
+    if vmids is not None:
+        unsalvaged = {(vmid, node): finding for (vmid, node), finding in unsalvaged.items() if vmid in vmids}
     about_jobs = (*job_findings(facts, view, rows, rpo_seconds=rpo_seconds), *configuration_findings(view))
+    about_jobs = tuple(_with_salvage_first(view, about_jobs, unsalvaged))
     return sort_by_severity(
         [
             *file_findings(facts, members, view),
             *source_findings(facts),
             *power_on,
+            *unsalvaged.values(),
             *(finding for finding in about_jobs if (finding.code, finding.subject) not in explained),
             *coverage_findings(
                 view, ha, allowed_nodes_by_sid(ha) if ha else {}, facts.cluster or facts.here or "cluster"
             ),
         ]
     )
+
+
+def _with_salvage_first(
+    view: ReplicationView, findings: Iterable[Finding], unsalvaged: Mapping[tuple[int, str], Finding]
+) -> Iterator[Finding]:
+    """Give the findings about a job to a node with unreplicated data the advice for that data, instead of a new run."""
+    for finding in findings:
+        job = view.jobs_by_id.get(finding.subject)
+        data = unsalvaged.get((job.guest, effective_target(view, job))) if job else None
+        yield replace(finding.with_advice(data.advice), placeholders=data.placeholders) if data else finding
 
 
 def _explained_by_nodes(

@@ -180,21 +180,37 @@ def _normalized(column: Sequence[float]) -> list[float]:
 
 def select_node(request: PlacementRequest, constraints: PlacementConstraints, load: NodeLoads) -> str | None:
     """Return the node on which the resource should run, or None if no node is eligible."""
+    candidates = candidate_nodes(request, constraints, load)
+    return load.best_node(request.sid, candidates) if len(candidates) > 1 else next(iter(candidates), None)
+
+
+def candidate_nodes(request: PlacementRequest, constraints: PlacementConstraints, load: NodeLoads) -> frozenset[str]:
+    """Return the nodes among which the load decides. A single node means that the rules decide."""
     allowed, preferred = _allowed_and_preferred(request.sid, constraints, load)
-    apart = {node for sid in constraints.apart_from.get(request.sid, ()) for node in load.nodes_of(sid)}
+    apart = _nodes_of_rivals(request.sid, constraints, load)
     mates = (load.nodes_of(sid) for sid in constraints.together_with.get(request.sid, ()) if sid != request.sid)
     together = Counter(places[-1] for places in mates if places)
     may_stay = request.node in allowed and (request.node in together or request.node not in apart)
     if may_stay and not (request.recovering or request.failback):
-        return request.node
+        return frozenset({request.node})
     candidates = preferred - apart
     if with_mates := together.keys() & candidates:
         candidates = frozenset({min(with_mates, key=lambda node: (-together[node], node))})
-    if request.maintenance_node in candidates:
-        return request.maintenance_node
+    if request.maintenance_node is not None and request.maintenance_node in candidates:
+        return frozenset({request.maintenance_node})
     if not request.recovering and request.node in candidates:
-        return request.node
-    return load.best_node(request.sid, candidates) if candidates else None
+        return frozenset({request.node})
+    return candidates
+
+
+def balancing_nodes(sid: str, constraints: PlacementConstraints, load: NodeLoads) -> frozenset[str]:
+    """Return the nodes that the load balancer may choose for the resource, whatever its failback setting is."""
+    _, preferred = _allowed_and_preferred(sid, constraints, load)
+    return preferred - _nodes_of_rivals(sid, constraints, load)
+
+
+def _nodes_of_rivals(sid: str, constraints: PlacementConstraints, load: NodeLoads) -> set[str]:
+    return {node for rival in constraints.apart_from.get(sid, ()) for node in load.nodes_of(rival)}
 
 
 def why_no_node_is_eligible(sid: str, constraints: PlacementConstraints, load: NodeLoads) -> str:

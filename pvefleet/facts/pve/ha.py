@@ -34,12 +34,14 @@ from pvefleet.node_runtime.scripts import shell_script
 class HaOptions:
     """The HA options in datacenter.cfg. The defaults are ``conditional`` and ``basic``.
 
-    *auto_rebalance* is true if the CRM's load balancer is active, which the basic scheduler does not support.
+    *auto_rebalance* is true if the CRM's load balancer is active, which the basic scheduler does not support. With
+    *rebalance_on_start*, the CRM selects the node of a resource again at each start.
     """
 
     shutdown_policy: str
     scheduling: str
     auto_rebalance: bool = False
+    rebalance_on_start: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -320,9 +322,12 @@ def _options(lines: list[str]) -> HaOptions:
             name, _, chosen = part.partition("=")
             settings[f"{key}.{name.strip()}"] = chosen.strip()
     scheduling = settings.get("crs.ha", "basic")
-    rebalances = settings.get("crs.ha-auto-rebalance", "").lower() in ("1", "on", "yes", "true")
+    enabled = {name for name, value in settings.items() if value.lower() in ("1", "on", "yes", "true")}
     return HaOptions(
-        settings.get("ha.shutdown_policy", "conditional"), scheduling, rebalances and scheduling != "basic"
+        settings.get("ha.shutdown_policy", "conditional"),
+        scheduling,
+        auto_rebalance="crs.ha-auto-rebalance" in enabled and scheduling != "basic",
+        rebalance_on_start="crs.ha-rebalance-on-start" in enabled,
     )
 
 
