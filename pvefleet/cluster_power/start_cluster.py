@@ -17,11 +17,12 @@ from pvefleet.cluster.runs.last_shutdown import marked_shutdown
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.cluster_power.startup_order import ClusterGuest, start_groups
-from pvefleet.core.advice import pvefleet_step, suggest
+from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -40,8 +41,9 @@ from pvefleet.guests.startup import startup_of
 from pvefleet.guests.steps import gates, guest_marks, guest_state, pending_imports, start_stop
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.guests.steps.guest_state import GuestPromise
-from pvefleet.ha import disarm_steps
+from pvefleet.ha import disarm_steps, keep_in_place
 from pvefleet.ha.disarm import ArmHa
+from pvefleet.ha.keep_in_place import KeptGuest
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.maintenance import ceph_steps
@@ -49,7 +51,7 @@ from pvefleet.maintenance.ceph_steps import CephBefore
 
 READS = frozenset(
     {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, HELD_GUESTS, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}
-)
+).union(keep_in_place.READS)
 _HA_START_TIMEOUT = 600.0
 _CEPH_TIMEOUT = 900.0
 _UNLOCK_TIMEOUT = 30.0
@@ -71,6 +73,7 @@ class Premise:
         kept_off: the guests whose ``onboot`` option is restored.
         nodes: the nodes whose shutdown marker is updated.
         locked: the guests whose stale lock is removed, each with that lock.
+        kept: the guests that HA must not migrate, because that would overwrite unreplicated data.
     """
 
     through: str
@@ -81,6 +84,7 @@ class Premise:
     kept_off: tuple[ClusterGuest, ...] = ()
     nodes: tuple[str, ...] = ()
     locked: tuple[tuple[PlacedGuest, str], ...] = ()
+    kept: tuple[KeptGuest, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,7 +230,16 @@ class StartCluster(Procedure[Premise]):
             nodes=nodes,
             kept_off=self._kept_off(facts),
             locked=self._stale_locks(facts, {guest.vmid for guest in present} if self.ran else set()),
+            kept=ha.kept if arms else (),
         )
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Name the guests that HA must not move."""
+        return tuple(guest.explanation for guest in premise.kept)
+
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield from keep_in_place.advice(outcome.premise.kept)
 
     def _kept_off(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
         responding = {node.name for node in facts.responding_nodes}
@@ -262,14 +275,16 @@ class StartCluster(Procedure[Premise]):
 
         If the HA services were stopped, the resources are ``ignored`` until then, so their recorded states are used.
         """
-        if not self.arms and ArmHa().premise(facts).disarmed:
+        ha = ArmHa().premise(facts)
+        if not self.arms and ha.disarmed:
             return {}
+        left_ignored = {guest.vmid for guest in ha.kept if guest.is_ignored}
         before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
         resources = build_ha_model(facts).resources or {}
         found = {guest.vmid: resources.get(sid_of(guest)) for guest in guest_inventory(facts).guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}
-        return {vmid: state for vmid, state in now.items() if state != IGNORED}
+        return {vmid: state for vmid, state in now.items() if state != IGNORED and vmid not in left_ignored}
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: wait for the cluster to form, start the guests in startup order, and arm HA."""
@@ -313,11 +328,14 @@ class StartCluster(Procedure[Premise]):
         yield from self._ceph(premise)
         if premise.locked:
             yield _unlock_step(premise.locked)
+        yield from keep_in_place.keep_steps(premise.kept, through=premise.through)
         groups = start_groups(premise.guests)
         for number, group in enumerate(groups, 1):
             yield cluster_steps.start_step(group, key=self.key, last=number == len(groups))
         if premise.through:
-            yield replace(disarm_steps.arm_step(premise.through, start_services_on=premise.services), atomic=True)
+            ignored = keep_in_place.ignored_sids(premise.kept)
+            arm = disarm_steps.arm_step(premise.through, start_services_on=premise.services, left_ignored=ignored)
+            yield replace(arm, atomic=True)
         if premise.kept_off:
             yield autostart.restore_step(premise.kept_off)
         if guests := (*premise.guests, *premise.by_ha):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import dropwhile
 from typing import Any, TypeVar
 
 from pvefleet.cluster import identity
@@ -17,7 +18,7 @@ from pvefleet.core.advice import Fix, next_steps, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine import lease_storage, split_brain
+from pvefleet.engine import lease_storage, split_brain, unreplicated_data
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
@@ -26,7 +27,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import Reads
-from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
+from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD, UNREPLICATED_DATA
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 from pvefleet.findings.quorum import SPLIT_BRAIN
@@ -48,6 +49,7 @@ class Planned:
         premise: None if the premise could not be determined. There are no lanes in that case.
         refusal_is_transient: whether the plan is refused only for reasons that may clear by themselves.
         optional_nodes: the nodes that the run leaves out if they cannot store the lease.
+        needs_volumes: the facts lack what the check for unreplicated data needs, so the plan must be made again.
     """
 
     procedure: Procedure[Any]
@@ -57,6 +59,7 @@ class Planned:
     report: PlanReport
     refusal_is_transient: bool = False
     optional_nodes: frozenset[str] = frozenset()
+    needs_volumes: bool = False
 
 
 def plan_reads(procedure: Procedure[Any]) -> Reads:
@@ -95,10 +98,18 @@ def plan_with_retry(
     procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept], poller: Poller
 ) -> Planned:
     """Plan from *facts*. While the plan is refused only for transient reasons, poll and retry for a few seconds."""
+    reads = plan_reads(procedure)
+
+    def decide(latest: ClusterFacts) -> Planned:
+        planned = plan(procedure, latest, accepts)
+        if planned.needs_volumes:
+            return plan(procedure, poller.poll(reads | unreplicated_data.READS), accepts)
+        return planned
+
     return decide_with_retry(
-        lambda latest: plan(procedure, latest, accepts),
+        decide,
         facts,
-        lambda: poller.poll(plan_reads(procedure)),
+        lambda: poller.poll(reads),
         poller.context.time,
         is_transient=lambda planned: planned.refusal_is_transient,
     )
@@ -144,14 +155,20 @@ def _assess(
         if getattr(procedure, "accepted", keys) == keys:
             return procedure, findings, risks
         procedure = replace(procedure, accepted=keys)  # type: ignore[type-var]
-        known = {(finding.code, finding.subject) for finding in findings}
-        findings += tuple(found for found in _findings(procedure, facts) if (found.code, found.subject) not in known)
+        findings += _new_findings(_findings(procedure, facts), findings)
+
+
+def _new_findings(findings: Sequence[Finding], known: Sequence[Finding]) -> tuple[Finding, ...]:
+    keys = {(finding.code, finding.subject) for finding in known}
+    return tuple(finding for finding in findings if (finding.code, finding.subject) not in keys)
 
 
 def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> Planned:
     """Return the plan of *procedure* for *facts*. Raise UsageError for an invalid ``--accept``."""
     procedure, findings, risks = _assess(procedure, facts, accepts)
-    require_valid_accepts(risks)
+    # A finding about unreplicated data can still follow from the steps.
+    unmatched = tuple(accept for accept in risks.unmatched if accept.code != UNREPLICATED_DATA)
+    require_valid_accepts(replace(risks, unmatched=unmatched))
     # A per-guest finding excludes only that guest.
     refusals = [
         f"{finding.code}:{finding.subject}"
@@ -162,7 +179,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     lanes: tuple[Lane, ...] = ()
     idle_reason, idle_command = procedure.nothing_to_do_reason, procedure.traits.next_command
     hint: Fix = ()
-    explain = f"{PROGRAM} explain {refusals[0].partition(':')[0]}" if refusals else ""
+    refused_premise: list[str] = []
     try:
         premise = procedure.premise(facts)
         lanes = tuple(procedure.lanes(premise))
@@ -170,8 +187,17 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         idle_reason = nothing.message
         idle_command = next((step.command for step in nothing.advice if step.is_suggestion), idle_command)
     except Refused as refused:
-        refusals.append(refused.message)
-        hint = refused.advice
+        refused_premise, hint = [refused.message], refused.advice
+    pending = [step for lane in lanes for step in _pending_consequences(lane, facts)]
+    needs_volumes = unreplicated_data.needs_volumes(facts, pending)
+    if not needs_volumes:
+        overwrites = _new_findings(unreplicated_data.overwrite_findings(facts, pending), findings)
+        findings += overwrites
+        risks = assess_risks(findings, accepts, always=identity.IDENTITY_CODES)
+        require_valid_accepts(risks)
+        refusals += [f"{finding.code}:{finding.subject}" for finding in overwrites if finding in risks.blocking]
+    explain = f"{PROGRAM} explain {refusals[0].partition(':')[0]}" if refusals else ""
+    refusals += refused_premise
     # A source that timed out once may answer on the next poll, and an import may only seem stale because its
     # replication began or ended during the poll.
     transient = any(finding.code in {*_UNREAD, IMPORT_PENDING.code} for finding in risks.blocking)
@@ -227,7 +253,13 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         excluding = [shown for shown, finding in zip(report.findings, findings, strict=True) if finding in blocking]
         report = replace(report, next_command=explain or procedure.traits.status_command)
         report = _with_advice(report, report.blocking_findings or (excluding if premise is None else ()), hint)
-    return Planned(procedure, facts, premise, lanes, report, transient, optional)
+    return Planned(procedure, facts, premise, lanes, report, transient, optional, needs_volumes)
+
+
+def _pending_consequences(lane: Lane, facts: ClusterFacts) -> Sequence[Step]:
+    """Return the lane's steps with consequences, from the first one whose effect does not exist yet."""
+    steps = (step for step in lane.steps if step.consequences)
+    return list(dropwhile(lambda step: first_unmet(step.done, facts).met, steps))
 
 
 def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> PlanReport:

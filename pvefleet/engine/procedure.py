@@ -14,6 +14,7 @@ from pvefleet.core.advice import Fix, NextStep
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.special_hosts import SpecialHosts
@@ -152,6 +153,8 @@ class Step:
             restarts ``timeout``.
         gate_transfers: the same for the gate and ``gate_timeout``.
         targets: the guests, snapshots and jobs that the commands act on. The engine checks their identity in the gate.
+        consequences: what the commands change for HA or the replication scheduler. The engine refuses the step, or
+            skips it in a revert, if a later migration or replication would then overwrite unreplicated data.
         unlisted_loss: what the commands discard besides their ``targets``. A resume cannot check whether that data has
             changed, so it needs the typed confirmation again.
         data_checks: for a step that reverts a setting, the checks that protect data. If one fails, the step is
@@ -202,6 +205,7 @@ class Step:
     transfers: Transfers | None = None
     gate_transfers: Transfers | None = None
     targets: tuple[Target, ...] = ()
+    consequences: Consequences | None = None
     unlisted_loss: str = ""
     data_checks: tuple[Check, ...] = ()
     reads: Reads = frozenset()

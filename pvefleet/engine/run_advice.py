@@ -7,11 +7,14 @@ from dataclasses import replace
 from typing import Any
 
 from pvefleet.cluster.runs.detached_tasks import task_on
+from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark, run_next, suggest
 from pvefleet.core.program import PROGRAM, with_program_name
+from pvefleet.engine import unreplicated_data
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Step
-from pvefleet.engine.state_machine import History
+from pvefleet.engine.state_machine import History, Phase
+from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
@@ -54,6 +57,16 @@ def find_leftovers(lanes: Sequence[Lane], past: History, observe: Callable[[Read
     facts = observe(Reads().union(*(step.reads for step in unfinished)))
     found = {step.id: tuple(step.leftovers(facts)) for step in unfinished if step.leftovers}
     return {step: repairs for step, repairs in found.items() if repairs}
+
+
+def data_protection(lanes: Sequence[Lane], outcome: Outcome[Any], accepted: Sequence[TakenRisk]) -> Fix:
+    """Return what must happen before a step can act that was refused because it endangers unreplicated data."""
+    refused = [step for lane in lanes for step in lane.steps if outcome.phases.get(step.id) == Phase.REFUSED]
+    if outcome.observe is None or not any(step.consequences for step in refused):
+        return ()
+    findings = DataGuard(accepted).findings(outcome.observe(unreplicated_data.READS), refused)
+    commands = (step for finding in findings for step in finding.advice if step.command)
+    return tuple(dict.fromkeys(commands))
 
 
 def run_advice(

@@ -15,7 +15,7 @@ from pvefleet.engine.journal import Entry, Header, run_state, step_history, step
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.engine.reverts import can_revert
-from pvefleet.engine.run_advice import diagnose, find_leftovers, run_advice, ways_to_close
+from pvefleet.engine.run_advice import data_protection, diagnose, find_leftovers, run_advice, ways_to_close
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
@@ -137,13 +137,14 @@ def build_run_report(
     outcome = _outcome(header.id, premise_of(header, procedure), entries, lanes, observe)
     details, left = procedure.run_details(outcome), unreverted_settings(entries, lanes)
     leftovers = find_leftovers(lanes, step_history(entries), observe) if observe else {}
+    protection = data_protection(lanes, outcome, header.accepted)
     can_undo = outcome.is_open and can_revert(lanes, entries)
     causes, output = diagnose(lanes, outcome)
     advice, next_command = run_advice(
         procedure,
         outcome,
         causes=(*output, *causes) if causes else (),
-        leftovers=tuple(repair for repairs in leftovers.values() for repair in repairs),
+        leftovers=(*protection, *(repair for repairs in leftovers.values() for repair in repairs)),
         from_steps=(*output, *_advice_from_steps(outcome, entries, lanes)),
         closing=tuple(ways_to_close(outcome, has_temporary_settings=bool(left), can_undo=can_undo)),
     )

@@ -9,6 +9,8 @@ from dataclasses import replace
 from functools import cache
 from typing import Any
 
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.ha_placement.possible_moves import possible_moves
 from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.runs.report import CLOSED, RunEvent, RunReport, RunState, TakenRisk
@@ -56,6 +58,7 @@ from pvefleet.engine.run_report import (
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase, Stopped
+from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
@@ -133,6 +136,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         announcer = Announcer(context, run_lease) if taken.has_alerts else None
         scheduler = Scheduler(context, run_lease, holders, poller, header, announcer=announcer)
         scheduler.split_brain.exempt = procedure.allowed_in_split_brain
+        scheduler.data_guard = DataGuard(header.accepted, possible_moves(build_ha_model(current.facts)))
         scheduler.shown_steps.update(step.id for step in planned.report.steps)
         scheduler.expected.states.update(objects.objects)
         _start_journal(scheduler, objects, optional)
@@ -356,6 +360,7 @@ def _take_over(
     announcer = Announcer(context, run_lease) if taken.has_alerts else None
     scheduler = Scheduler(context, run_lease, tuple(holders), Poller(context), claimed, known.entries, announcer)
     scheduler.split_brain.exempt = _is_allowed_in_split_brain(procedure, current)
+    scheduler.data_guard, scheduler.reverts = DataGuard(claimed.accepted), goal is not RunState.DONE
     scheduler.expected = current.expected
     scheduler.expected.states.update(current.consented.objects)
     notes = (*_lease_notes(taken, facts), *current.notes)

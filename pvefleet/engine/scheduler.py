@@ -47,9 +47,11 @@ from pvefleet.engine.state_machine import (
     Record,
     Settle,
     Stopped,
+    Withheld,
     drive_lane,
 )
 from pvefleet.engine.step_execution import StepExecution
+from pvefleet.engine.unreplicated_data import HA_UNREAD, DataGuard
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -104,6 +106,7 @@ class Scheduler:
         past: the journal entries of earlier attempts.
         announcer: None unless a node has alerts configured.
         expected: the objects that the steps may act on.
+        reverts: the attempt is an undo or an abort.
         shown_steps: the steps that the plan or an earlier attempt has shown. Other cleanup steps are not counted until
             they have something to do.
         incomplete_copies: the hosts whose copy of the journal has missed an entry.
@@ -117,7 +120,9 @@ class Scheduler:
     past: tuple[Entry, ...] = ()
     announcer: Announcer | None = None
     split_brain: SplitBrainWatch = field(default_factory=SplitBrainWatch)
+    data_guard: DataGuard = field(default_factory=DataGuard)
     expected: ExpectedObjects = field(default_factory=ExpectedObjects)
+    reverts: bool = False
     shown_steps: set[str] = field(default_factory=set)
     entries: list[Entry] = field(default_factory=list)
     incomplete_copies: set[str] = field(default_factory=set)
@@ -231,6 +236,8 @@ class Scheduler:
             for player in players:
                 player.send(Delayed())
             return
+        if self._refuse_data_loss(players, steps):
+            return
         without_lease = self._add_late_nodes(steps)
         before = [entry.line for entry in self._unwritten]
         for step in steps:
@@ -258,6 +265,14 @@ class Scheduler:
         for player, execution in zip(players, executions, strict=True):
             retries = self._locks.grant_retry(execution.step, execution.answer or "")
             player.send(Delayed() if retries else execution.answer)
+
+    def _refuse_data_loss(self, players: Sequence[_RunningLane], steps: Sequence[Step]) -> bool:
+        """Answer the lanes whose steps endanger unreplicated data, and return whether there were any."""
+        refusals = self.data_guard.refusals(steps, lambda reads: self.poller.cached(reads) or self.poller.poll(reads))
+        for player, step in zip(players, steps, strict=True):
+            if why := refusals.get(step.id):
+                player.send(Withheld(why) if self.reverts and why != HA_UNREAD else NotRun(why))
+        return bool(refusals)
 
     def _add_late_nodes(self, steps: Sequence[Step]) -> dict[str, str]:
         """Take the lease on the nodes of *steps* that lack it. Return the reason for each node where that failed."""

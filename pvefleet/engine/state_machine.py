@@ -141,6 +141,10 @@ class Declined(NotRun):
     """A script refused to act, for this reason. The step counts as not run, even if earlier commands prepared it."""
 
 
+class Withheld(NotRun):
+    """A revert was not run, because it would lose data. The step is skipped, so that the run can close."""
+
+
 class Delayed(NotRun):
     """Nothing was changed yet because of a lock, and the gate must be checked again."""
 
@@ -280,6 +284,9 @@ def _drive_step(step: Step, next_reads: Reads, *, in_progress: bool) -> Generato
             if not gate.met:
                 return (yield from _stop(step, failure_phase, gate.why))
             outcome = yield Act(step)
+        if isinstance(outcome, Withheld):
+            yield Record(step, Phase.SKIPPED, str(outcome))
+            return None
         if isinstance(outcome, NotRun):
             return (
                 yield from _stop(step, Phase.PAUSED if isinstance(outcome, Pausing) else Phase.REFUSED, str(outcome))

@@ -31,6 +31,7 @@ from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, s
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step, Traits
 from pvefleet.engine.targets import Target
@@ -342,6 +343,7 @@ class Salvage(Procedure[Premise]):
             gate=(partial(datasets_are_absent, node=self.node, datasets=tuple(volume.dataset for volume in volumes)),),
             act=(self._rename(vmid, volumes, back=True),),
             targets=(Target(vmid),),
+            consequences=Consequences(exposes=((vmid, self.node),)),
             done=(partial(volumes_are_restored, node=self.node, volumes=volumes),),
             timeout=_TIMEOUT,
         )

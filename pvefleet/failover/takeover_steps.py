@@ -199,6 +199,7 @@ def release_from_ha_step(
         gate=(writable, home),
         continues_after_failure=True,
         act=release_guests.restore_commands(handover.through, dict(released), given_up),
+        consequences=release_guests.restore_consequences(dict(released), given_up),
         targets=resource_targets(sids),
         done=tuple(partial(release_guests.has_requested_state, sid=sid, state=state) for sid, state in released),
         timeout=STEP_TIMEOUT,

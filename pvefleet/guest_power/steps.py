@@ -12,6 +12,7 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import Check, is_blocked
 from pvefleet.core.formatting import duration
+from pvefleet.engine.consequences import requested_states
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.procedure import Command, Lane, Step, Use
 from pvefleet.engine.targets import Access, Target
@@ -165,7 +166,8 @@ class _StepBuilder:
         timeout = _START_TIMEOUT * self.rounds
         if guest.ha_state:
             step = self._through_ha(Action.START, title, ("set", guest.sid, "--state", STARTED), gate, timeout)
-            step = replace(step, diagnosis=start_diagnosis((guest.vmid,)))
+            started = requested_states([(guest.sid, STARTED)])
+            step = replace(step, consequences=started, diagnosis=start_diagnosis((guest.vmid,)))
             return pending_imports.with_import_gate(step, (guest.node, guest.vmid))
         step = start_stop.start_step(
             [start_stop.plain_start(guest.place)],

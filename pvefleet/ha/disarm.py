@@ -24,8 +24,9 @@ from pvefleet.facts.section import Section
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.steps import guest_state
 from pvefleet.guests.steps.guest_state import GuestPromise
-from pvefleet.ha import disarm_steps, impact, saved_states, systemd_services
+from pvefleet.ha import disarm_steps, impact, keep_in_place, saved_states, systemd_services
 from pvefleet.ha.forced_stop import shutdown_warning
+from pvefleet.ha.keep_in_place import KeptGuest
 from pvefleet.ha.resource_steps import IGNORED, STARTED, ha_manager_node, settings_of
 
 
@@ -42,6 +43,7 @@ class Premise:
         waiting: the queued commands that the CRM runs when it starts again.
         promises: the guests that HA starts or stops once it is armed.
         offline: the offline nodes without which the CRM disarms HA.
+        kept: the guests that HA must not migrate, because that would overwrite unreplicated data.
     """
 
     through: str
@@ -52,6 +54,7 @@ class Premise:
     waiting: tuple[str, ...] = ()
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
     offline: tuple[str, ...] = ()
+    kept: tuple[KeptGuest, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +142,7 @@ class ArmHa(_SwitchHa):
     """
 
     name: ClassVar[str] = "ha.arm"
-    reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | guest_state.READS | {EVIDENCE}
+    reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | guest_state.READS | keep_in_place.READS | {EVIDENCE}
 
     stated_off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))
 
@@ -170,6 +173,8 @@ class ArmHa(_SwitchHa):
             view
         )
         services = systemd_services.service_stop_order(facts) if services_stopped and not natively_disarmed else ()
+        kept = keep_in_place.guests_to_keep(facts) if natively_disarmed or services else ()
+        ignored = keep_in_place.ignored_sids(kept)
         queue = view.files.commands.value if services and view.files else None
         return Premise(
             ha_manager_node(facts, view),
@@ -178,7 +183,8 @@ class ArmHa(_SwitchHa):
             frozen=disarm_steps.frozen_on_offline_nodes(facts, view),
             service_nodes=services,
             waiting=queue.lines if queue else (),
-            promises=tuple(_pending_changes(facts, view)),
+            promises=tuple(promise for promise in _pending_changes(facts, view) if promise.sid not in ignored),
+            kept=kept,
         )
 
     @property
@@ -190,11 +196,12 @@ class ArmHa(_SwitchHa):
         return Confirmation(self.special_hosts.off_confirmation)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
-        """Name the guests that HA starts or shuts down as soon as it is armed."""
-        return impact.state_change_impact(
+        """Name the guests that HA starts or shuts down as soon as it is armed, and those that it must not move."""
+        lines = impact.state_change_impact(
             starting=[promise.sid for promise in premise.promises if promise.running],
             stopping=[promise.sid for promise in premise.promises if not promise.running],
         )
+        return (*lines, *(guest.explanation for guest in premise.kept))
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         for sid in outcome.premise.frozen if outcome.applied else ():
@@ -204,13 +211,18 @@ class ArmHa(_SwitchHa):
                 f"ha-manager set {sid} --state started",
                 node="",
             )
+        if outcome.applied:
+            yield from keep_in_place.advice(outcome.premise.kept)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the step that arms HA and the verification of its guests; nothing if HA is armed."""
         if premise.disarmed:
             # Fail immediately instead of waiting for an offline node: the operator wants the answer now.
-            step = disarm_steps.arm_step(premise.through, start_services_on=premise.service_nodes)
-            yield Lane((replace(step, gate_timeout=0.0, atomic=True), *guest_state.verification_step(premise.promises)))
+            ignored = keep_in_place.ignored_sids(premise.kept)
+            step = disarm_steps.arm_step(premise.through, start_services_on=premise.service_nodes, left_ignored=ignored)
+            keep = keep_in_place.keep_steps(premise.kept, through=premise.through)
+            arm = replace(step, gate_timeout=0.0, atomic=True)
+            yield Lane((*keep, arm, *guest_state.verification_step(premise.promises)))
 
 
 def _pending_changes(facts: ClusterFacts, view: HaModel) -> Iterator[GuestPromise]:

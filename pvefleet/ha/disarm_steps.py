@@ -19,6 +19,7 @@ from pvefleet.cluster.releases import lacks_disarm_command
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.engine import expected_findings
+from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
@@ -107,12 +108,13 @@ def disarm_step(
     )
 
 
-def arm_step(through: str, *, start_services_on: Sequence[str] = ()) -> Step:
+def arm_step(through: str, *, start_services_on: Sequence[str] = (), left_ignored: Sequence[str] = ()) -> Step:
     """Return the step that arms HA. Every procedure, undo and cleanup that arms HA uses this step.
 
     Args:
         through: the node on which ``ha-manager`` runs.
         start_services_on: if HA was disarmed by stopping its services, the nodes on which they are started instead.
+        left_ignored: the resources whose saved state is not restored.
     """
     step = Step(
         id="ha/arm",
@@ -122,6 +124,7 @@ def arm_step(through: str, *, start_services_on: Sequence[str] = ()) -> Step:
         gate=(is_safe_to_arm, partial(cluster_health.is_pmxcfs_writable, node=through)),
         gate_timeout=_GATE_TIMEOUT,
         act=(Command(through, ("ha-manager", "crm-command", "arm-ha"), _COMMAND_TIMEOUT),),
+        consequences=Consequences(changes_ha=partial(_with_ha_armed, left_ignored=left_ignored)),
         done=(is_ha_armed,),
         settled=(are_lrms_reporting, are_resources_protected),
         timeout=_STEP_TIMEOUT + _MANAGER_LOCK_TIMEOUT,
@@ -129,8 +132,24 @@ def arm_step(through: str, *, start_services_on: Sequence[str] = ()) -> Step:
     )
     if not start_services_on:
         return step
-    act = (saved_states.restore_states_command(through), *systemd_services.start_commands(start_services_on))
+    act = (
+        saved_states.restore_states_command(through, left_ignored),
+        *systemd_services.start_commands(start_services_on),
+    )
     return replace(step, act=act, done=(systemd_services.are_lrms_active, saved_states.are_states_restored))
+
+
+def armed_model(ha: HaModel, left_ignored: Sequence[str] = ()) -> HaModel:
+    """Return the HA model once HA is armed. Any ignored resource may have a saved state that is restored then."""
+    ha = replace(ha, manager=replace(ha.manager, disarm=None) if ha.manager else None)
+    if not saved_states.has_saved_states(ha):
+        return ha
+    ignored = (sid for sid, resource in (ha.resources or {}).items() if resource.state == "ignored")
+    return with_resources(ha, (ResourceUpdate(sid, "started") for sid in ignored if sid not in left_ignored))
+
+
+def _with_ha_armed(_facts: ClusterFacts, ha: HaModel, *, left_ignored: Sequence[str]) -> HaModel:
+    return armed_model(ha, left_ignored)
 
 
 def is_safe_to_arm(facts: ClusterFacts) -> Verdict:

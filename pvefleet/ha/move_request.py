@@ -17,6 +17,7 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers
@@ -176,6 +177,7 @@ class MoveRequest:
             gate_timeout=_GATE_TIMEOUT,
             act=(crm_commands.crm_move_command(premise.through, self.verb, premise.sid, pve_name),),
             targets=(*resource_targets(restarted, Access.INTERRUPTS), *resource_targets(sids)),
+            consequences=Consequences(migrates=tuple((int(sid.partition(":")[2]), node) for sid in sids)),
             done=(partial(_has_moved, promise=promises[0]),),
             settled=(
                 partial(guest_state.guests_as_promised, promises=promises),

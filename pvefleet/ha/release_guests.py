@@ -18,6 +18,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import NextStep, native_step
 from pvefleet.engine import attempts
+from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -173,6 +174,18 @@ def restore_commands(
     return tuple(commands)
 
 
+def restore_consequences(states: Mapping[str, str], errored_resources: Sequence[ResourceInError]) -> Consequences:
+    """Return the consequences of :func:`restore_commands`."""
+    in_error = {resource.sid: dict(resource.options) for resource in errored_resources}
+    updates = []
+    for sid, state in states.items():
+        if sid in in_error:
+            updates.append(ResourceUpdate(sid, state, in_error[sid].get("failback") != "0", in_error[sid].get("group")))
+        else:
+            updates.append(ResourceUpdate(sid, state))
+    return Consequences(resources=tuple(updates))
+
+
 def _option_arguments(resource: ResourceInError) -> list[str]:
     return [f"--{key}={value}" for key, value in resource.options]
 
@@ -236,6 +249,7 @@ def with_resource_ignored(
         gate=(writable,),
         act=restore_commands(through, {sid: state}, errored_resources),
         targets=resource_targets((sid,)),
+        consequences=restore_consequences({sid: state}, errored_resources),
         done=(partial(has_requested_state, sid=sid, state=state),),
         timeout=_STEP_TIMEOUT,
     )

@@ -15,6 +15,7 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.runs.storage import prefer_writable
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -164,6 +165,7 @@ def _change_step(guests: Sequence[ResourceChange], through: str, id: str, title:
         continues_after_failure=True,
         act=tuple(_commands(guests, through)),
         targets=resource_targets((guest.sid for guest in guests), Access.INTERRUPTS if stops else Access.USES),
+        consequences=Consequences(resources=tuple(map(_update_of, guests))),
         done=tuple(partial(has_settings, sid=guest.sid, wanted=guest.after) for guest in guests),
         settled=tuple(
             partial(has_reached_state, sid=guest.sid, state=guest.after.state if guest.after else "")
@@ -172,6 +174,13 @@ def _change_step(guests: Sequence[ResourceChange], through: str, id: str, title:
         timeout=_STOP_TIMEOUT if stops else _STEP_TIMEOUT,
         undo=undo,
     )
+
+
+def _update_of(guest: ResourceChange) -> ResourceUpdate:
+    if guest.after is None:
+        return ResourceUpdate(guest.sid, IGNORED)
+    options = dict(guest.after.options)
+    return ResourceUpdate(guest.sid, guest.after.state, options.get("failback") != "0", options.get("group", ""))
 
 
 def _commands(guests: Iterable[ResourceChange], through: str) -> Iterable[Command]:

@@ -15,12 +15,21 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.steps.guest_state import GuestPromise, verification_step
-from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE, RuleSettings, configured_groups, configured_rules, with_rules
+from pvefleet.ha.rule_settings import (
+    NEGATIVE,
+    POSITIVE,
+    RuleSettings,
+    configured_groups,
+    configured_rules,
+    with_group,
+    with_rules,
+)
 
 READS = frozenset({HA})
 _COMMAND_TIMEOUT = 30.0
@@ -129,10 +138,17 @@ def _change_step(
         reads=READS,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), partial(has_settings, wanted=before)),
         act=(Command(through, _argv(name, before, after, unmanaged, group=group), _COMMAND_TIMEOUT),),
+        consequences=Consequences(changes_ha=partial(_with_settings, name=name, settings=after, group=group)),
         done=(partial(has_settings, wanted=after),),
         settled=() if group or after is None else (partial(is_rule_applied, name=name),),
         timeout=_STEP_TIMEOUT,
     )
+
+
+def _with_settings(
+    facts: ClusterFacts, ha: HaModel, *, name: str, settings: RuleSettings | None, group: bool
+) -> HaModel:
+    return with_group(facts, ha, name, settings, {}) if group else with_rules(facts, ha, {name: settings})
 
 
 def _argv(

@@ -6,6 +6,8 @@ ignored guest themselves. The requested states are saved in a file in /etc/pve, 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from pvefleet.cluster.ha_model import SAVED_STATES_FILE, HaModel, build_ha_model
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.procedure import Command
@@ -47,6 +49,7 @@ _RESTORE = f"""\
 now=$(states)
 failed=
 while read -r sid state; do
+  case " $* " in *" $sid "*) continue ;; esac
   # Skip a resource whose state the operator has changed since.
   printf '%s\\n' "$now" | grep -qxF "$sid ignored" || continue
   ha-manager set "$sid" --state "$state" </dev/null || failed=yes
@@ -61,10 +64,10 @@ def ignore_all_command(through: str) -> Command:
     return Command(through, ("/bin/sh", "-c", _IGNORE, "pvefleet-ignore"), _COMMAND_TIMEOUT, note=line)
 
 
-def restore_states_command(through: str) -> Command:
-    """Return the command that restores the saved requested states. It does nothing if none were saved."""
+def restore_states_command(through: str, left_ignored: Sequence[str] = ()) -> Command:
+    """Return the command that restores the saved requested states, except those of the resources in *left_ignored*."""
     line = "ha-manager set SID --state PREVIOUS_STATE (for each resource that was temporarily set to ignored)"
-    return Command(through, ("/bin/sh", "-c", _RESTORE, "pvefleet-states"), _COMMAND_TIMEOUT, note=line)
+    return Command(through, ("/bin/sh", "-c", _RESTORE, "pvefleet-states", *left_ignored), _COMMAND_TIMEOUT, note=line)
 
 
 def has_saved_states(view: HaModel) -> bool:

@@ -9,6 +9,7 @@ from functools import partial
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.engine import expected_findings
+from pvefleet.engine.consequences import maintenance_mode
 from pvefleet.engine.procedure import Command, Lane, Step, Use
 from pvefleet.engine.targets import Target
 from pvefleet.engine.transfer_watch import migrations_from
@@ -56,6 +57,7 @@ def maintenance_step(node: str, pve_name: str, through: str) -> Step:
         ),
         gate_reads=frozenset({GUESTS, REPLICATION, GUEST_CONFIGS}),
         act=(_order(through, "enable", pve_name),),
+        consequences=maintenance_mode(node, enabled=True),
         done=(partial(checks.in_maintenance, node=node),),
         timeout=_HA_TIMEOUT,
         expects=expected_findings.maintenance(node, until=f"service/{node}"),
@@ -79,6 +81,7 @@ def end_maintenance_step(node: str, pve_name: str, through: str) -> Step:
         reads=HA_READS,
         gate=(crm_accepts_commands, partial(cluster_health.is_pmxcfs_writable, node=through)),
         act=(_order(through, "disable", pve_name),),
+        consequences=maintenance_mode(node, enabled=False),
         done=(partial(checks.in_service, node=node),),
         timeout=_HA_TIMEOUT,
         expects=expected_findings.maintenance(node),

@@ -15,6 +15,7 @@ from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
 from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.perl_text import escape_rule_comment
+from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.procedure import Command, Remedy, Step
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
@@ -46,6 +47,7 @@ def suspend_step(rule: SuspendedRule, node: str, pve_name: str, through: str, re
         reads=frozenset({HA}),
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), partial(_is_unchanged, rule=rule)),
         act=(_set(rule, through, option, _comment_option(rule, rule.marked_comment(pve_name))),),
+        consequences=Consequences(changes_ha=partial(_with_rule, rule=rule, suspended=True)),
         done=(partial(_has_been_suspended, rule=rule),),
         timeout=_STEP_TIMEOUT,
         expects=(Expected((RULE_SUSPENDED,), rule.name, restore.id),),
@@ -75,6 +77,7 @@ def restore_steps(
         gate_timeout=return_timeout,
         gate_transfers=ALL_MIGRATIONS,
         act=(_set(rule, through, *options),),
+        consequences=Consequences(changes_ha=partial(_with_rule, rule=rule, suspended=False)),
         done=(partial(_has_been_restored, rule=rule, pve_name=pve_name),),
         timeout=_STEP_TIMEOUT,
     )
@@ -90,6 +93,10 @@ def restore_steps(
         trust_journal=True,
     )
     return _with_retry(restore, rule), wait
+
+
+def _with_rule(_facts: ClusterFacts, ha: HaModel, *, rule: SuspendedRule, suspended: bool) -> HaModel:
+    return with_suspended(ha, (rule,), suspended=suspended)
 
 
 def _with_retry(step: Step, rule: SuspendedRule) -> Step:

@@ -16,6 +16,7 @@ from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.formatting import listed
+from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import guest_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -165,6 +166,7 @@ def release_step(
 
     *keep* has :data:`KEEP_HA` and the IDs of replication jobs that stay held.
     """
+    sids = () if KEEP_HA in keep else (f"{kind}:{vmid}" for vmid in vmids for kind in ("vm", "ct"))
     return Step(
         id=id,
         title=f"restore HA, onboot, replication and backups of {format_vmids(vmids)}",
@@ -172,6 +174,7 @@ def release_step(
         gate=(partial(is_pmxcfs_writable, node=node), *gate),
         act=(release_command(node, vmids, keep),),
         targets=guest_targets(vmids),
+        consequences=Consequences(resources=tuple(ResourceUpdate(sid, "started", if_present=True) for sid in sids)),
         done=(partial(are_released, node=node, vmids=vmids, keep=keep),),
         timeout=20.0,
         cfs_locks=LOCKS,

@@ -1,0 +1,147 @@
+"""Refuse a step after which HA or the replication scheduler may overwrite a guest's unreplicated data. No I/O.
+
+Each step declares its :class:`Consequences`. The engine predicts the migrations that HA may start after the step but
+not before it, and checks each one as it checks a replication. It does so for the plan, and again before the step acts.
+The volumes are read only if there is such a migration.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_placement.possible_moves import HaMove, MoveCause, moves_when_armed, possible_moves
+from pvefleet.cluster.replicas import unsalvaged
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.runs.report import TakenRisk
+from pvefleet.core.finding import Finding
+from pvefleet.engine.consequences import Consequences, with_owners, with_resources
+from pvefleet.engine.procedure import Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
+from pvefleet.findings.failover import UNREPLICATED_DATA
+
+READS: Reads = unsalvaged.READS
+HA_UNREAD = "cannot check which guests HA would migrate: the HA configuration could not be read"
+
+
+def needs_volumes(facts: ClusterFacts, steps: Iterable[Step], known: Collection[HaMove] = ()) -> bool:
+    """Return whether *steps* can be judged only after a poll of READS, which *facts* lack."""
+    if all(node.sections >= READS for node in facts.responding_nodes):
+        return False
+    consequences = _consequences_of(steps)
+    return any(part.exposes for part in consequences) or bool(_new_moves(facts, consequences, known))
+
+
+def overwrite_findings(
+    facts: ClusterFacts, steps: Iterable[Step], known: Collection[HaMove] = ()
+) -> tuple[Finding, ...]:
+    """Return a finding for each guest whose data *steps* endanger, apart from the *known* migrations."""
+    consequences = _consequences_of(steps)
+    found = [*_exposure_findings(facts, consequences)]
+    for move in _new_moves(facts, consequences, known):
+        if data := unsalvaged.data_at_stake(facts, move.vmid, move.node):
+            found.append(data.finding(f"{data.description}, which {_describe(move)} would overwrite"))
+    return tuple({finding.subject: finding for finding in reversed(found)}.values())[::-1]
+
+
+def _describe(move: HaMove) -> str:
+    return f"{'a' if move.is_due else 'a later'} migration {move.cause.value}"
+
+
+def _consequences_of(steps: Iterable[Step]) -> list[Consequences]:
+    return [step.consequences for step in steps if step.consequences]
+
+
+def _new_moves(facts: ClusterFacts, consequences: Sequence[Consequences], known: Collection[HaMove]) -> list[HaMove]:
+    """Return the migrations that become possible or due at some point of *consequences*, the due ones first."""
+    if not consequences:
+        return []
+    ha = build_ha_model(facts)
+    moves = {HaMove(vmid, node, MoveCause.COMMAND, True) for part in consequences for vmid, node in part.migrates}
+    if ha.resources is not None:
+        before = {(move.vmid, move.node, move.is_due) for move in (*possible_moves(ha), *known)}
+        later = (move for model in _models(facts, ha, consequences) for move in possible_moves(model))
+        moves.update(move for move in later if (move.vmid, move.node, move.is_due) not in before)
+    return sorted(moves, key=lambda move: (not move.is_due, move.vmid, move.node, move.cause.name))
+
+
+def _models(facts: ClusterFacts, ha: HaModel, consequences: Sequence[Consequences]) -> Iterator[HaModel]:
+    """Yield the HA model after each change. Consecutive changes of single guests count as one, to save time."""
+    pending: list[Consequences] = []
+
+    def apply_pending(model: HaModel) -> HaModel:
+        model = with_resources(model, (update for part in pending for update in part.resources))
+        model = with_owners(model, (migration for part in pending for migration in part.migrates))
+        pending.clear()
+        return model
+
+    for part in consequences:
+        if part.changes_ha is None:
+            pending.append(part)
+            continue
+        if pending:
+            yield (ha := apply_pending(ha))
+        pending.append(part)
+        yield (ha := apply_pending(part.changes_ha(facts, ha)))
+    if pending:
+        yield apply_pending(ha)
+
+
+def _exposure_findings(facts: ClusterFacts, consequences: Sequence[Consequences]) -> Iterator[Finding]:
+    """Yield a finding for each exposed guest that an enabled job or a migration would replicate to that node."""
+    exposed = [place for part in consequences for place in part.exposes]
+    if not exposed:
+        return
+    view, moves = replication_view(facts), moves_when_armed(build_ha_model(facts))
+    for vmid, node in exposed:
+        job = unsalvaged.job_to(view, vmid, node)
+        move = next((move for move in moves if (move.vmid, move.node) == (vmid, node)), None)
+        if view.file is None or view.guests is None:
+            cause = "replication.cfg or the guest list could not be read, so a replication may"
+        elif job and not job.disabled:
+            cause = f"replication job {job.id} is enabled, and would"
+        elif job and move:
+            cause = f"{_describe(move)} would"
+        else:
+            continue
+        message = f"{cause} overwrite the unreplicated data of guest {vmid} on {node}"
+        yield UNREPLICATED_DATA.finding(str(vmid), message, node=node)
+
+
+@dataclass(frozen=True, slots=True)
+class DataGuard:
+    """The check of one attempt at a run, directly before its steps act.
+
+    Attributes:
+        accepted: the risks that the operator has accepted for the run.
+        known: the migrations that were already possible when the run was planned. A run may restore that state.
+    """
+
+    accepted: Sequence[TakenRisk] = ()
+    known: frozenset[HaMove] = frozenset()
+
+    def refusals(self, steps: Sequence[Step], observe: Callable[[Reads], ClusterFacts]) -> dict[str, str]:
+        """Return why steps must not act, by step ID."""
+        steps = [step for step in steps if step.consequences]
+        if not steps:
+            return {}
+        facts = observe(frozenset({HA}))
+        if needs_volumes(facts, steps, self.known) or build_ha_model(facts).resources is None:
+            facts = observe(READS)
+        if build_ha_model(facts).resources is None:
+            return dict.fromkeys((step.id for step in steps), HA_UNREAD)
+        together = self.findings(facts, steps)
+        if not together:
+            return {}
+        alone = {step.id: found[0] for step in steps if (found := self.findings(facts, (step,)))}
+        refused = alone or dict.fromkeys((step.id for step in steps), together[0])
+        return {name: f"{finding.message} ({finding.code})" for name, finding in refused.items()}
+
+    def findings(self, facts: ClusterFacts, steps: Iterable[Step]) -> list[Finding]:
+        """Return the findings of *steps* that the operator has not accepted."""
+        accepted = {(risk.code, risk.subject) for risk in self.accepted}
+        found = overwrite_findings(facts, steps, self.known)
+        return [finding for finding in found if (finding.code, finding.subject) not in accepted]
