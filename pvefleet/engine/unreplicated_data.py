@@ -43,12 +43,12 @@ def overwrite_findings(
     found = [*_exposure_findings(facts, consequences)]
     for move in _new_moves(facts, consequences, known):
         if data := unsalvaged.data_at_stake(facts, move.vmid, move.node):
-            found.append(data.finding(f"{data.description}, which {_describe(move)} would overwrite"))
+            found.append(data.finding(f"{data.description}; {_describe(move)} there and overwrite that data"))
     return tuple({finding.subject: finding for finding in reversed(found)}.values())[::-1]
 
 
 def _describe(move: HaMove) -> str:
-    return f"{'a' if move.is_due else 'a later'} migration {move.cause.value}"
+    return f"{move.cause.value} may {'' if move.is_due else 'later '}move the guest"
 
 
 def _consequences_of(steps: Iterable[Step]) -> list[Consequences]:
@@ -104,7 +104,7 @@ def _exposure_findings(facts: ClusterFacts, consequences: Sequence[Consequences]
         elif job and not job.disabled:
             cause = f"replication job {job.id} is enabled, and would"
         elif job and move:
-            cause = f"{_describe(move)} would"
+            cause = f"{_describe(move)} and"
         else:
             continue
         message = f"{cause} overwrite the unreplicated data of guest {vmid} on {node}"

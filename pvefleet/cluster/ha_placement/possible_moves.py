@@ -6,8 +6,8 @@ the relocation after a failed start are reactions to a further fault, and are le
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from parsers.ha_resources_cfg import HaResource
@@ -23,12 +23,12 @@ from pvefleet.cluster.ha_placement.node_selection import (
 
 
 class MoveCause(Enum):
-    """Why a guest migrates. The value completes the clause "guest 100 may migrate to pve02"."""
+    """What makes HA migrate a guest. The value is the subject of a clause."""
 
-    RULES = "because of HA's placement rules"
-    MAINTENANCE = "because its node is in maintenance mode"
-    BALANCER = "because of HA's load balancing"
-    COMMAND = "because of a migration request"
+    RULES = "HA's placement rules"
+    MAINTENANCE = "the maintenance mode of the guest's node"
+    BALANCER = "HA's load balancing"
+    COMMAND = "the migration request"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,25 +62,47 @@ def moves_when_armed(ha: HaModel) -> frozenset[HaMove]:
 def _moves(ha: HaModel, constraints: PlacementConstraints, nodes: frozenset[str], *, is_due: bool) -> Iterator[HaMove]:
     in_maintenance = {node for node, state in ha.node_states.items() if state == "maintenance"}
     load = NodeLoads(nodes - in_maintenance)
-    running: dict[str, tuple[HaResource, str]] = {}
+    requests, vmids = {}, {}
     for sid, resource in (ha.resources or {}).items():
-        owner = ha.owner(resource.vmid)
-        if owner and owner[0] in nodes | in_maintenance and _is_managed(ha, resource, started_only=is_due):
-            running[sid] = (resource, owner[0])
+        owner, service = ha.owner(resource.vmid), ha.services.get(sid)
+        if owner is None or owner[0] not in nodes | in_maintenance:
+            continue
+        if _is_managed(ha, resource, started_only=is_due):
+            home = service.maintenance_node if service else None
+            failback = constraints.failback.get(sid, resource.failback is not False)
+            requests[sid], vmids[sid] = PlacementRequest(sid, owner[0], home, failback, recovering=False), resource.vmid
+        if sid in requests or (service and service.state == "error" and resource.state != "ignored"):
             load.place(sid, owner[0])
-    for sid, (resource, owner_node) in running.items():
-        service = ha.services.get(sid)
-        home = service.maintenance_node if service else None
-        request = PlacementRequest(sid, owner_node, home, _fails_back(resource, constraints), recovering=False)
-        cause = MoveCause.MAINTENANCE if owner_node in in_maintenance else MoveCause.RULES
-        # A resource with failback follows the resources that it is kept together with.
-        mates = (running[mate][0] for mate in constraints.together_with.get(sid, ()) if mate in running)
-        movers = {resource.vmid, *(mate.vmid for mate in mates if _fails_back(mate, constraints))}
-        for node in candidate_nodes(request, constraints, load) - {owner_node}:
-            yield from (HaMove(vmid, node, cause, is_due) for vmid in movers)
+    for sid, destinations in _destinations(requests, constraints, load).items():
+        cause = MoveCause.MAINTENANCE if requests[sid].node in in_maintenance else MoveCause.RULES
+        yield from (HaMove(vmids[sid], node, cause, is_due) for node in destinations)
+    for sid, request in requests.items():
         if _is_balanced(ha, sid):
-            for node in balancing_nodes(sid, constraints, load) - {owner_node}:
-                yield HaMove(resource.vmid, node, MoveCause.BALANCER, is_due)
+            destinations = balancing_nodes(sid, constraints, load) - {request.node}
+            yield from (HaMove(vmids[sid], node, MoveCause.BALANCER, is_due) for node in destinations)
+
+
+def _destinations(
+    requests: Mapping[str, PlacementRequest], constraints: PlacementConstraints, load: NodeLoads
+) -> Mapping[str, frozenset[str]]:
+    """Return the nodes that each resource may move to, and remove the resources that may move from *load*.
+
+    A resource that leaves makes its node eligible for the resources that it is kept apart from, and is followed by
+    those with failback that it is kept together with.
+    """
+    found: dict[str, frozenset[str]] = {}
+    while True:
+        before = dict(found)
+        for sid, request in requests.items():
+            nodes = candidate_nodes(replace(request, recovering=sid in before), constraints, load)
+            if request.failback:
+                nodes = nodes.union(*(before.get(mate, ()) for mate in constraints.together_with.get(sid, ())))
+            if nodes := nodes.union(before.get(sid, ())) - {request.node}:
+                found[sid] = nodes
+        if found == before:
+            return found
+        for sid in found:
+            load.place(sid)
 
 
 def _is_managed(ha: HaModel, resource: HaResource, *, started_only: bool) -> bool:
@@ -88,10 +110,6 @@ def _is_managed(ha: HaModel, resource: HaResource, *, started_only: bool) -> boo
         return resource.state != "ignored"
     service = ha.services.get(resource.sid)
     return resource.state in (None, "enabled", "started") and not (service and service.state == "error")
-
-
-def _fails_back(resource: HaResource, constraints: PlacementConstraints) -> bool:
-    return constraints.failback.get(resource.sid, resource.failback is not False)
 
 
 def _is_balanced(ha: HaModel, sid: str) -> bool:
