@@ -17,7 +17,8 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult
 from tests.support.alert_receiver import Receiver, local_receiver
 from tests.support.fleets import NetworkedNode, fleet_of
-from tests.support.in_memory.world import World
+from tests.support.in_memory.state.pools import DATA
+from tests.support.in_memory.world import World, make_storage_world
 
 pytestmark = pytest.mark.clocked
 
@@ -170,3 +171,20 @@ def test_alert_check_that_crashes_sends_no_heartbeat(cluster: Cluster, monkeypat
         cluster.check("pve01")
 
     assert cluster.receiver.requests() == []
+
+
+def test_alert_reports_the_unreplicated_data_of_a_returned_node_until_it_is_gone(cluster: Cluster) -> None:
+    world = cluster.world = make_storage_world()
+    world.vm(100, "pve03", "scsi0: local-zfs:vm-100-disk-0,size=4G\n", status="running")
+    world.job("100-0", "pve02", on="pve03", synced=None, disable=1)
+    world.replicated(100, 0, 60, "pve02", "pve03")
+    old_disk = world.pools.volumes["pve02"][f"{DATA}/vm-100-disk-0"]
+    old_disk.written = 4096
+    for name in ("pve01", "pve02", "pve03"):
+        cluster.check(name, 1000)
+
+    del world.pools.volumes["pve02"][f"{DATA}/vm-100-disk-0"]
+    for name in ("pve01", "pve02", "pve03"):
+        cluster.check(name, 1000)
+
+    assert [state for _, state, code in cluster.alerts() if code == "FOV-W-0020"] == ["firing", "resolved"]

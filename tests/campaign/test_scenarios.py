@@ -73,6 +73,32 @@ def test_following_the_advice_keeps_a_pending_zfs_receive_from_rolling_back_gues
     assert set(kept) == set(snapshots.split()[:2]), "ending the import first destroys newer snapshots"
 
 
+def test_arming_ha_with_a_rule_that_prefers_the_returned_node_keeps_its_unreplicated_data(cluster: Cluster) -> None:
+    guest = replace(VM, ha=True)
+    recovery = recovery_of(cluster, guest)
+    recovery.require("ha.set-rule", "replicas-200", "--prefer", f"{HOME},{PARTNER}", "--yes")
+    recovery.require("ha.disarm", "--ignore", "--yes")
+    cluster.wait_for_writes((guest,))
+    cluster.cut_power(HOME)
+    recovery.require(*recovery.plan_failover(HOME))
+    recovery.start_guests()
+    cluster.lab.start(HOME)
+    cluster.lab.settle(seconds=300)
+    assert cluster.writes() - cluster.live_records(guest), "no record exists only on the returned node"
+
+    recovery.require("ha.arm", "--yes")
+
+    wait_for_script(cluster.lab, PARTNER, f"ha-manager status | grep -F 'vm:200 ({PARTNER}, started)'", 120)
+    recovery.require_refusal("FOV-W-0020", "ha.set", "200", "--failback", "yes", "--plan")
+    (data,) = (found for found in recovery.attempt("cluster.status")[1]["findings"] if found["code"] == "FOV-W-0020")
+    assert cluster.owner(guest) == PARTNER
+    recovery.require(*data["commands"][-1].split()[1:], "--yes")
+    recovery.require("ha.set", "200", "--failback", "yes", "--yes")
+    wait_for_script(cluster.lab, HOME, f"ha-manager status | grep -F 'vm:200 ({HOME}, started)'", 600)
+    cluster.wait_for_writes((guest,))
+    assert list(recovery.violations()) == []
+
+
 def test_crash_test_counts_writes_lost_after_ha_recovery_separately_if_pvefleet_had_not_yet_run(
     cluster: Cluster,
 ) -> None:
