@@ -34,7 +34,7 @@ def volume_directory(kind: str, options: dict[str, str]) -> Path:
 
 def name(kind: str, volume: str, snapshot: str) -> str:
     """Return the name that the storage type gives to a snapshot of a volume."""
-    return _NAMES[kind].format(volume.partition(".")[0], snapshot)
+    return _NAMES[kind].format(volume.removesuffix(".raw") if kind == "btrfs" else volume, snapshot)
 
 
 def copy(source: Path, target: Path) -> None:
@@ -85,6 +85,9 @@ def main(argv: list[str]) -> int:
         return 5 if is_lvs else 2
     if not is_lvs:
         print("NAME  SIZE  PARENT  FMT  PROT  LOCK")
-    for path in sorted(directory.iterdir()):
-        print(f"  {path.name}" if is_lvs else f"{path.name}  {path.stat().st_size} B            2")
+    paths = sorted(directory.iterdir())
+    # lvs pads every name with spaces to the width of the longest one.
+    width = max((len(path.name) for path in paths), default=0)
+    for path in paths:
+        print(f"  {path.name:<{width}}" if is_lvs else f"{path.name}  {path.stat().st_size} B            2")
     return 0

@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import filterfalse
 
 from pvefleet.cluster.replicas.model import ReplicationView, replication_view
-from pvefleet.cluster.replicas.volumes import dataset_of
+from pvefleet.cluster.replicas.volumes import REPLICABLE, dataset_of
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -25,10 +25,11 @@ from pvefleet.guests.replicas.snapshot_disks import (
 )
 from pvefleet.guests.replicas.state import latest_common_snapshot
 from pvefleet.guests.selector import Selector
-from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import ram_state_volumes
+from pvefleet.guests.volume_users import users_of
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.external_tools import tool_of_snapshot, tools_of_snapshots
+from pvefleet.snapshots.orphan_proof import Candidate, missing_on_disk, with_command
 from pvefleet.snapshots.report import ExternalSnapshots, Orphan, OrphanKind, OrphansReport
 from pvefleet.snapshots.unread_storages import unread_storage_findings, unread_zfs_storages
 from pvefleet.snapshots.volume_snapshots import RAM_STATE_NAME
@@ -65,8 +66,10 @@ def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()
         ]
     found += _ram_orphans(facts, chosen.guests, all_vmids if everywhere else None, on)
     found += volume_orphans.guest_orphans(facts, chosen.guests)
-    found += volume_orphans.missing_guest_orphans(facts, chosen.inventory.guests, on) if everywhere else ()
-    unread = unread_storage_findings(facts, chosen.guests, on, everywhere=everywhere)
+    found += volume_orphans.missing_guest_orphans(facts, on) if everywhere else ()
+    unread = tuple(unread_storage_findings(facts, chosen.guests, on, everywhere=everywhere))
+    unread_storages = {finding.subject for finding in unread}
+    orphans = [with_command(facts, candidate, unread_storages) for candidate in found]
     read = {
         *pools_by_node(facts),
         *(node.name for node in facts.responding_nodes if node.volumes and node.volumes.value is not None),
@@ -79,7 +82,7 @@ def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()
         shared["exit_code"] = worst_exit([shared["exit_code"], ExitCode.WARNING])
     return OrphansReport(
         **shared,
-        orphans=tuple(sorted(found, key=lambda orphan: (orphan.vmid, orphan.node, orphan.dataset, orphan.snapshot))),
+        orphans=tuple(sorted(orphans, key=lambda orphan: (orphan.vmid, orphan.node, orphan.dataset, orphan.snapshot))),
         external=tuple(_external_snapshots(disks, chosen.guests, everywhere=everywhere)),
     )
 
@@ -111,12 +114,15 @@ def _external_snapshots(
             yield from (ExternalSnapshots(tool, node, vmid, dataset, tuple(by_tool[tool])) for tool in sorted(by_tool))
 
 
-def _keep_for(tools: tuple[str, ...], orphan: Orphan) -> Orphan:
-    """Remove the orphan's command if any *tools* keep snapshots of its volume."""
-    return replace(orphan, command="", kept_for=tools) if tools else orphan
+def _keep_for(tools: tuple[str, ...], candidate: Candidate) -> Candidate:
+    """Rule out the deletion if any *tools* keep snapshots of the orphan's volume."""
+    if not tools:
+        return candidate
+    doubt = f"the volume has snapshots of {', '.join(tools)}"
+    return replace(candidate, orphan=replace(candidate.orphan, kept_for=tools), doubt=doubt)
 
 
-def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[Orphan]:
+def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[Candidate]:
     """Yield the differences between a guest's disks and its configuration. Replicas on other nodes are not checked."""
     if guest.conf is None:
         return
@@ -127,15 +133,14 @@ def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[
         tools = () if dataset in own_disks else tools_of_snapshots(names)
         for name in names:
             kind = None if name in known or tool_of_snapshot(name) else _kind(name, replication_view(facts))
-            if kind is not None:
-                yield _keep_for(tools, _orphan(facts, kind, (guest.node, guest.vmid), dataset, name))
+            if kind is not None and not _is_configured(facts, dataset, name):
+                yield _keep_for(tools, _snapshot_candidate(facts, kind, (guest.node, guest.vmid), dataset, name))
     for snapshot in guest.conf.snapshots:
         for dataset in datasets_without_snapshot(facts, guest, snapshot):
-            command = f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {snapshot.name} --force 1"
-            yield Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, dataset, snapshot.name, None, command)
+            yield missing_on_disk(facts, guest, snapshot.name, dataset, _list_command(dataset))
 
 
-def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Disks) -> Iterator[Orphan]:
+def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Disks) -> Iterator[Candidate]:
     """Yield the snapshots on the disks of a guest that does not exist.
 
     The guest may only have lost its configuration. No removal command is given for the newest snapshot that all its
@@ -147,14 +152,17 @@ def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Dis
     for dataset, names in disks.items():
         tools = tools_of_snapshots(names)
         for name in filterfalse(tool_of_snapshot, names):
-            orphan = _keep_for(tools, _orphan(facts, OrphanKind.NO_GUEST, place, dataset, name))
-            needed = (latest and name == latest[1]) or (incomplete and name.startswith(REPLICATION_PREFIX))
-            yield replace(orphan, command="") if needed else orphan
+            if _is_configured(facts, dataset, name):
+                continue
+            candidate = _snapshot_candidate(facts, OrphanKind.NO_GUEST, place, dataset, name)
+            if (latest and name == latest[1]) or (incomplete and name.startswith(REPLICATION_PREFIX)):
+                candidate = replace(candidate, doubt="the disks may be a replica that needs this snapshot")
+            yield _keep_for(tools, candidate)
 
 
 def _ram_orphans(
     facts: ClusterFacts, guests: Sequence[Guest], all_vmids: Collection[int] | None, on: Sequence[str]
-) -> Iterator[Orphan]:
+) -> Iterator[Candidate]:
     """Yield the RAM volumes on ZFS that no configuration refers to. A snapshot deletion may have left them behind.
 
     *all_vmids* holds the VMIDs of all guests in the cluster, or is None to check only *guests*.
@@ -182,8 +190,14 @@ def _ram_orphans(
                 if volume.partition(":")[0] in storages
             }:
                 continue
-            orphan = Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset), f"zfs destroy {dataset}")
-            yield _keep_for(tools_of_snapshots(snapshot.name for snapshot in pool.snapshots.get(dataset, ())), orphan)
+            orphan = Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset))
+            tools = tools_of_snapshots(snapshot.name for snapshot in pool.snapshots.get(dataset, ()))
+            yield _keep_for(tools, _candidate(facts, orphan, dataset))
+
+
+def _is_configured(facts: ClusterFacts, dataset: str, name: str) -> bool:
+    """Check whether any guest that uses a volume of this name needs the snapshot, whatever the volume's VMID is."""
+    return any(name in expected_snapshots(user) for user in users_of(facts, dataset))
 
 
 def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
@@ -195,10 +209,30 @@ def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
     return None if known else OrphanKind.NO_JOB
 
 
-def _orphan(facts: ClusterFacts, kind: OrphanKind, place: GuestLocation, dataset: str, name: str) -> Orphan:
+def _snapshot_candidate(
+    facts: ClusterFacts, kind: OrphanKind, place: GuestLocation, dataset: str, name: str
+) -> Candidate:
     node, vmid = place
     full = f"{dataset}@{name}"
-    return Orphan(kind, node, vmid, dataset, name, _size(facts, node, full), f"zfs destroy {shlex.quote(full)}")
+    return _candidate(facts, Orphan(kind, node, vmid, dataset, name, _size(facts, node, full)), full)
+
+
+def _candidate(facts: ClusterFacts, orphan: Orphan, destroyed: str) -> Candidate:
+    """Return the candidate for an orphan on ZFS. *destroyed* is the full name of its snapshot or volume."""
+    storages, parent = replication_view(facts).storages or {}, orphan.dataset.rpartition("/")[0]
+    return Candidate(
+        orphan,
+        f"zfs destroy {shlex.quote(destroyed)}",
+        _list_command(orphan.dataset),
+        tuple(
+            name for name, storage in storages.items() if storage.type == REPLICABLE and storage.get("pool") == parent
+        ),
+        deletes_volume=destroyed == orphan.dataset,
+    )
+
+
+def _list_command(dataset: str) -> str:
+    return f"zfs list -r -t all -o name,used,creation {shlex.quote(dataset)}"
 
 
 def _size(facts: ClusterFacts, node: str, name: str) -> int | None:

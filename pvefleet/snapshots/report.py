@@ -63,8 +63,10 @@ class Orphan:
             a snapshot's RAM, ``vm-100-state-NAME``.
         snapshot: the snapshot's name.
         bytes: the space that deleting it would free; null if the size was not read or nothing is on the disk.
-        command: the command that removes it, to be run on its node; empty if other data may depend on the snapshot.
+        command: the command that removes it, to be run on its node; empty unless the removal is proven safe.
         kept_for: the tools, such as ``syncoid``, whose snapshots on the same volume are why no command is given.
+        doubt: why there is no *command*; otherwise empty.
+        inspection: if there is no *command*, a command that shows the orphan or what refers to it; otherwise empty.
     """
 
     kind: OrphanKind
@@ -73,8 +75,10 @@ class Orphan:
     dataset: str
     snapshot: str
     bytes: int | None
-    command: str
+    command: str = ""
     kept_for: tuple[str, ...] = ()
+    doubt: str = ""
+    inspection: str = ""
 
 
 @dataclass(frozen=True, slots=True)

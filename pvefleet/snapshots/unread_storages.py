@@ -20,8 +20,8 @@ from pvefleet.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.storages import volumes_of
-from pvefleet.snapshots.volume_orphans import storage_listings
-from pvefleet.snapshots.volume_snapshots import disk_name
+from pvefleet.guests.volume_users import disk_name
+from pvefleet.snapshots.volume_snapshots import storage_listings
 
 _WITHOUT_SNAPSHOTS = frozenset({"iscsi", "iscsidirect", "pbs", "esxi"})
 _LISTABLE = frozenset({"dir", "nfs", "cifs", "cephfs", "glusterfs", "btrfs", "lvm", "lvmthin", "rbd"})

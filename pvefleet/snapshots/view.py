@@ -108,9 +108,7 @@ def print_orphans(report: OrphansReport, console: Console) -> None:
                 else f"{orphan.dataset}@{orphan.snapshot}",
                 "" if orphan.bytes is None else compact_size(orphan.bytes),
                 _MISSING_LABELS[orphan.kind],
-                f"(none: the volume has snapshots of {', '.join(orphan.kept_for)})"
-                if orphan.kept_for
-                else orphan.command,
+                orphan.command or f"(none: {orphan.doubt}) Inspect it: {orphan.inspection}",
             )
             for orphan in report.orphans
         ]

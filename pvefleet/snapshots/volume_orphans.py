@@ -3,29 +3,60 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from shlex import join
 
-from parsers.guest_conf import GuestConf, GuestSnapshot
+from parsers.guest_conf import GuestSnapshot
+from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import StorageVolumes
-from pvefleet.guests.inventory import Guest
+from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
-from pvefleet.guests.storages import ram_state_volumes, uses_volume_chain, volumes_of
+from pvefleet.guests.storages import uses_volume_chain, volumes_of
+from pvefleet.guests.volume_users import disk_name, search_command, users_of
+from pvefleet.snapshots.orphan_proof import IN_VOLUME_CHAIN, Candidate, missing_on_disk
 from pvefleet.snapshots.report import Orphan, OrphanKind
-from pvefleet.snapshots.volume_snapshots import DiskSnapshot, disk_name, owner_of, ram_states, snapshots_by_disk
+from pvefleet.snapshots.volume_snapshots import (
+    DiskSnapshot,
+    Place,
+    listed_places,
+    listed_snapshots,
+    ram_states,
+    snapshot_places,
+    storage_listings,
+)
 
 
-def guest_orphans(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Orphan]:
+@dataclass(frozen=True, slots=True)
+class _Contents:
+    """The disks and snapshots in a complete listing of a storage."""
+
+    type: str
+    disks: frozenset[str]
+    places: frozenset[Place]
+
+    def lacks_snapshot(self, volume: str, snapshot: str) -> bool:
+        return disk_name(volume) in self.disks and self.places.isdisjoint(snapshot_places(self.type, volume, snapshot))
+
+
+def guest_orphans(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Candidate]:
     """Yield the differences between the disks and the configuration of each guest, as its own node reports them."""
     for guest in guests:
-        if guest.conf is not None:
-            for listing in storage_listings(facts, guest.node):
-                yield from _on_disk(facts, guest, guest.conf, listing)
-            for snapshot in guest.conf.snapshots:
-                yield from _in_configuration(facts, guest, snapshot)
+        if guest.conf is None:
+            continue
+        known = expected_snapshots(guest)
+        for candidate in _unreferenced(facts).get(guest.node, {}).get(guest.vmid, ()):
+            # While a snapshot is being taken, its RAM volume exists before the configuration refers to it.
+            if not (guest.has_running_task if candidate.deletes_volume else candidate.orphan.snapshot in known):
+                yield candidate
+        for snapshot in guest.conf.snapshots:
+            inspection = f"{PROGRAMS[guest.type]} config {guest.vmid} --snapshot {snapshot.name}"
+            for disk in volumes_missing_snapshot(facts, guest, snapshot):
+                yield missing_on_disk(facts, guest, snapshot.name, disk, inspection)
 
 
 def volumes_missing_snapshot(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
@@ -33,112 +64,120 @@ def volumes_missing_snapshot(facts: ClusterFacts, guest: Guest, snapshot: GuestS
 
     If the VOLUMES section was not read, nothing is known to be missing and the result is empty.
     """
-    existing = _disks(facts).get(guest.node)
-    if not existing:
+    contents = _contents(facts).get(guest.node)
+    if not contents:
         return ()
-    found = ((f"{storage}:{disk_name(volume)}") for storage, volume in volumes_of(snapshot))
-    return tuple(disk for disk in found if disk in existing and snapshot.name not in existing[disk])
-
-
-def missing_guest_orphans(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str]) -> Iterator[Orphan]:
-    """Yield the snapshots of guests that do not exist. *facts* need VOLUMES and REPLICATION."""
-    all_vmids, shared_reported = {guest.vmid for guest in guests}, set[str]()
-    for node in facts.responding_nodes:
-        for listing in storage_listings(facts, node.name) if not on or node.name in on else ():
-            storage = (replication_view(facts).storages or {}).get(listing.storage)
-            # All nodes report the same contents for a shared storage.
-            if listing.storage in shared_reported:
-                continue
-            if storage is not None and is_shared(storage):
-                shared_reported.add(listing.storage)
-            for disk, snapshots in snapshots_by_disk(listing).items():
-                if owner_of(disk) not in all_vmids:
-                    for snapshot in snapshots:
-                        yield _orphan(facts, OrphanKind.NO_GUEST, (node.name, owner_of(disk)), listing, disk, snapshot)
-            for vmid, name, volume in ram_states(listing):
-                if vmid not in all_vmids:
-                    yield _ram_orphan(OrphanKind.NO_GUEST, (node.name, vmid), listing, name, volume)
-
-
-def storage_listings(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
-    """Return the listings of a node's storages, or none if they were not read."""
-    volumes = next((node_facts.volumes for node_facts in facts.responding_nodes if node_facts.name == node), None)
-    return (volumes.value if volumes else None) or ()
-
-
-@cached_per_facts
-def _disks(facts: ClusterFacts) -> Mapping[str, Mapping[str, frozenset[str]]]:
-    """Return each node's existing disks, as ``STORAGE:DISK``, with the names of their snapshots."""
-    found: dict[str, dict[str, frozenset[str]]] = {}
-    for node in facts.responding_nodes:
-        node_disks = found.setdefault(node.name, {})
-        for listing in storage_listings(facts, node.name):
-            existing = {disk_name(name) for name in listing.names} if listing.complete else set()
-            for disk, snapshots in snapshots_by_disk(listing).items():
-                if disk in existing:
-                    node_disks[f"{listing.storage}:{disk}"] = frozenset(snapshot.name for snapshot in snapshots)
-    return found
-
-
-def _on_disk(facts: ClusterFacts, guest: Guest, conf: GuestConf, listing: StorageVolumes) -> Iterator[Orphan]:
-    known = expected_snapshots(guest)
-    for disk, snapshots in snapshots_by_disk(listing).items():
-        if owner_of(disk) == guest.vmid:
-            for snapshot in snapshots:
-                if snapshot.name not in known:
-                    yield _orphan(facts, OrphanKind.NO_ENTRY, (guest.node, guest.vmid), listing, disk, snapshot)
-    # While a snapshot is being taken, its RAM volume exists before the configuration refers to it.
-    referenced = {_storage_and_disk(volume) for volume in ram_state_volumes(conf)}
-    for vmid, name, volume in ram_states(listing) if not guest.has_running_task else ():
-        if vmid == guest.vmid and _storage_and_disk(f"{listing.storage}:{volume}") not in referenced:
-            yield _ram_orphan(OrphanKind.NO_ENTRY, (guest.node, vmid), listing, name, volume)
-
-
-def _in_configuration(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Orphan]:
-    for disk in volumes_missing_snapshot(facts, guest, snapshot):
-        force = f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {snapshot.name} --force 1"
-        command = (
-            "" if uses_volume_chain((replication_view(facts).storages or {}).get(disk.partition(":")[0])) else force
-        )
-        yield Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, snapshot.name, None, command)
-
-
-def _orphan(
-    facts: ClusterFacts,
-    kind: OrphanKind,
-    place: tuple[str, int],
-    listing: StorageVolumes,
-    disk: str,
-    snapshot: DiskSnapshot,
-) -> Orphan:
-    return Orphan(
-        kind, *place, f"{listing.storage}:{disk}", snapshot.name, None, _removal_command(facts, listing, snapshot)
+    return tuple(
+        f"{storage}:{disk_name(volume)}"
+        for storage, volume in volumes_of(snapshot)
+        if storage in contents and contents[storage].lacks_snapshot(volume, snapshot.name)
     )
 
 
-def _storage_and_disk(volume: str) -> tuple[str, str]:
-    storage, _, name = volume.partition(":")
-    return storage, disk_name(name)
+def missing_guest_orphans(facts: ClusterFacts, on: Sequence[str]) -> Iterator[Candidate]:
+    """Yield the snapshots of guests that do not exist. *facts* need VOLUMES and REPLICATION."""
+    storages, reported_by = replication_view(facts).storages or {}, dict[str, str]()
+    for node, by_vmid in _unreferenced(facts).items():
+        missing = (vmid for vmid in by_vmid if vmid not in guests_by_vmid(facts) and (not on or node in on))
+        for candidate in (candidate for vmid in missing for candidate in by_vmid[vmid]):
+            found = replace(candidate, orphan=replace(candidate.orphan, kind=OrphanKind.NO_GUEST))
+            (storage,) = candidate.storages
+            if storage not in storages or not is_shared(storages[storage]):
+                yield found
+            # All nodes report the same contents for a shared storage.
+            elif reported_by.setdefault(storage, node) == node:
+                yield replace(found, doubt=f"a host outside the cluster may use the shared storage {storage}")
 
 
-def _ram_orphan(kind: OrphanKind, place: tuple[str, int], listing: StorageVolumes, name: str, volume: str) -> Orphan:
-    volume_id = f"{listing.storage}:{volume}"
-    return Orphan(kind, *place, volume_id, name, None, f"pvesm free {volume_id}")
+@cached_per_facts
+def _contents(facts: ClusterFacts) -> Mapping[str, Mapping[str, _Contents]]:
+    """Return the contents of each complete listing, by node and storage."""
+    return {
+        node.name: {
+            listing.storage: _Contents(listing.type, frozenset(map(disk_name, listing.names)), listed_places(listing))
+            for listing in storage_listings(facts, node.name)
+            if listing.complete
+        }
+        for node in facts.responding_nodes
+    }
 
 
-def _removal_command(facts: ClusterFacts, listing: StorageVolumes, snapshot: DiskSnapshot) -> str:
-    """Return the command that removes a snapshot, or "" in a volume chain, where newer volumes may depend on it."""
+@cached_per_facts
+def _unreferenced(facts: ClusterFacts) -> Mapping[str, Mapping[int, Sequence[Candidate]]]:
+    """Return the snapshots and RAM states that no configuration refers to on any storage, by node and VMID."""
+    listings = {node.name: _without_aliases(facts, node.name) for node in facts.responding_nodes}
+    in_use = _places_in_use(facts, {listing.type for on_node in listings.values() for listing in on_node})
+    found: dict[str, dict[int, list[Candidate]]] = {}
+    for node, on_node in listings.items():
+        by_vmid = found.setdefault(node, {})
+        for listing in on_node:
+            candidates = (
+                *(
+                    _snapshot_candidate(facts, node, listing, snapshot)
+                    for snapshot in listed_snapshots(listing)
+                    if snapshot.place not in in_use
+                ),
+                *(_ram_candidate(node, listing, ram) for ram in ram_states(listing) if not users_of(facts, ram.disk)),
+            )
+            for candidate in candidates:
+                doubt = candidate.doubt if listing.complete else f"storage {listing.storage} was not listed completely"
+                by_vmid.setdefault(candidate.orphan.vmid, []).append(replace(candidate, doubt=doubt))
+    return found
+
+
+def _places_in_use(facts: ClusterFacts, storage_types: Iterable[str]) -> set[Place]:
+    """Return where storages of these types would keep the snapshots that the guests' configurations need."""
+    places: set[Place] = set()
+    for storage_type in storage_types:
+        for guest in guest_inventory(facts).guests:
+            if guest.conf is None:
+                continue
+            volumes = set(volumes_of(guest.conf)).union(*map(volumes_of, guest.conf.snapshots))
+            for name in expected_snapshots(guest):
+                places.update(*(snapshot_places(storage_type, volume, name) for _, volume in volumes))
+    return places
+
+
+def _without_aliases(facts: ClusterFacts, node: str) -> list[StorageVolumes]:
+    """Return a node's listings. ``lvs`` lists thin volumes for a thick storage too, and those are left out."""
+    storages, by_group = replication_view(facts).storages or {}, dict[str, set[str]]()
+    listings = []
+    for listing in sorted(storage_listings(facts, node), key=lambda listing: listing.type != "lvmthin"):
+        group = storages[listing.storage].get("vgname") if listing.storage in storages else None
+        seen = by_group.setdefault(group, set()) if group else set()
+        listings.append(replace(listing, names=tuple(name for name in listing.names if name not in seen)))
+        seen.update(listing.names)
+    return listings
+
+
+def _ram_candidate(node: str, listing: StorageVolumes, ram: DiskSnapshot) -> Candidate:
+    # A raw image on Btrfs is a subvolume whose name lacks the suffix of its volume ID.
+    suffix = ".raw" if listing.type == "btrfs" and "." not in ram.path else ""
+    volume = f"{listing.storage}:{ram.path}{suffix}"
+    orphan = Orphan(OrphanKind.NO_ENTRY, node, ram.vmid, volume, ram.name, None)
+    command = join(("pvesm", "free", volume))
+    return Candidate(orphan, command, search_command(volume), (listing.storage,), deletes_volume=True)
+
+
+def _snapshot_candidate(facts: ClusterFacts, node: str, listing: StorageVolumes, snapshot: DiskSnapshot) -> Candidate:
+    orphan = Orphan(OrphanKind.NO_ENTRY, node, snapshot.vmid, f"{listing.storage}:{snapshot.disk}", snapshot.name, None)
     storage = (replication_view(facts).storages or {}).get(listing.storage)
-    if storage is None or uses_volume_chain(storage):
-        return ""
-    directory = f"{storage.get('path') or f'/mnt/pve/{listing.storage}'}/images"
+    argv = _removal_argv(storage, listing, snapshot) if storage else ()
+    doubt = "" if argv else f"the command for storage {listing.storage} is unknown"
+    if uses_volume_chain(storage):
+        doubt = IN_VOLUME_CHAIN
+    return Candidate(orphan, join(argv), search_command(snapshot.disk), (listing.storage,), doubt=doubt)
+
+
+def _removal_argv(storage: Storage, listing: StorageVolumes, snapshot: DiskSnapshot) -> tuple[str, ...]:
+    path = f"{storage.get('path') or f'/mnt/pve/{listing.storage}'}/images/{snapshot.path}"
     if snapshot.inside:
-        return f"qemu-img snapshot -d {snapshot.name} {directory}/{snapshot.place}"
+        return "qemu-img", "snapshot", "-d", snapshot.name, path
     match listing.type:
         case "lvmthin":
-            return f"lvremove {storage.get('vgname')}/{snapshot.place}"
-        case "rbd":
-            return f"rbd -p {storage.get('pool') or 'rbd'} snap rm {snapshot.place}"
+            return "lvremove", f"{storage.get('vgname')}/{snapshot.path}"
+        case "rbd" if listing.options:
+            return "rbd", *listing.options, "snap", "rm", snapshot.path
         case "btrfs":
-            return f"btrfs subvolume delete {directory}/{snapshot.place}"
-    return ""
+            return "btrfs", "subvolume", "delete", path
+    return ()

@@ -24,6 +24,7 @@ class StorageVolumes:
         complete: whether the storage was read completely.
         names: the volumes by their native names, such as ``100/vm-100-disk-0.qcow2`` or ``snap_vm-100-disk-0_before``.
         internal_snapshots: the internal snapshots of qcow2 files, each as file name and snapshot name.
+        options: the arguments with which ``rbd`` reached the pool. Recordings up to release 0.5.0 have none.
     """
 
     storage: str
@@ -31,6 +32,7 @@ class StorageVolumes:
     complete: bool
     names: tuple[str, ...]
     internal_snapshots: tuple[tuple[str, str], ...]
+    options: tuple[str, ...] = ()
 
 
 _NAME = "volumes"
@@ -75,7 +77,7 @@ def _parse(text: str) -> tuple[StorageVolumes, ...]:
         kind, *columns = line.split("\t")
         if kind == "storage" and len(columns) == 2:
             found.append((columns[0], columns[1], []))
-        elif found and (kind, len(columns)) in (("whole", 0), ("name", 1), ("inside", 2)):
+        elif found and (kind, len(columns)) in (("whole", 0), ("name", 1), ("option", 1), ("inside", 2)):
             found[-1][2].append([kind, *columns])
         else:
             raise ParseError(_NAME, "expected a storage or a volume", line=number, excerpt=line)
@@ -84,8 +86,10 @@ def _parse(text: str) -> tuple[StorageVolumes, ...]:
             storage,
             type_,
             complete=["whole"] in rows,
-            names=tuple(row[1] for row in rows if row[0] == "name"),
+            # lvs pads its column with spaces. A volume name cannot end with one.
+            names=tuple(row[1].rstrip(" ") for row in rows if row[0] == "name"),
             internal_snapshots=tuple((row[1], row[2]) for row in rows if row[0] == "inside"),
+            options=tuple(row[1] for row in rows if row[0] == "option"),
         )
         for storage, type_, rows in found
     )

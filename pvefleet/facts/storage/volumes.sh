@@ -33,6 +33,7 @@ ceph() {
   [ -z "$within" ] || set -- "$@" --namespace "$within"
   [ -z "$monitors" ] || set -- "$@" -m "$monitors"
   [ ! -r "$key" ] || set -- "$@" -n "client.$user" --keyring "$key"
+  printf 'option\t%s\n' "$@"
   found=$(timeout "$seconds" rbd "$@" ls -l) || return
   echo "$found" | awk 'NR > 1 {print "name\t" $1}'
 }

@@ -22,7 +22,7 @@ printf '1       %s         0 B 2026-11-21 00:00:00 00:00:00.000          0\\n' $
 """,
     "lvs": """\
 echo "$*" >>"$LOG"
-printf '  vm-100-disk-0\\n  snap_vm-100-disk-0_before\\n'
+printf '  vm-100-disk-0            \\n  snap_vm-100-disk-0_before\\n'
 """,
     "rbd": """\
 echo "$*" >>"$LOG"
@@ -118,15 +118,27 @@ def test_volumes_source_calls_lvs_and_rbd_with_the_options_from_storage_cfg(node
 
     parsed = node.read(config)
 
+    options = ("-p", "guests", "-c", f"{node.root}/pve/ceph.conf", "--namespace", "ours", "-m", "192.0.2.1,192.0.2.2")
+    options += ("-n", "client.me", "--keyring", f"{node.root}/pve/priv/ceph/far.keyring")
     assert parsed.value == (
         StorageVolumes("thin", "lvmthin", True, ("vm-100-disk-0", "snap_vm-100-disk-0_before"), ()),
-        StorageVolumes("far", "rbd", True, ("vm-100-disk-0", "vm-100-disk-0@before"), ()),
+        StorageVolumes("far", "rbd", True, ("vm-100-disk-0", "vm-100-disk-0@before"), (), options),
     )
     assert node.command_log().splitlines() == [
         "--noheadings -o lv_name -S pool_lv=data pve",
         "-p guests -c @pve/ceph.conf --namespace ours -m 192.0.2.1,192.0.2.2 -n client.me --keyring"
         " @pve/priv/ceph/far.keyring ls -l",
     ]
+
+
+def test_volumes_source_removes_the_padding_of_the_real_lvs(node: FakeNode) -> None:
+    capture = Path(__file__).parents[2] / "fixtures/lvm-2.03/lvs/thin-volumes.out"
+    (node.root / "bin/lvs").write_text(f"#!/bin/sh\ncat {capture}\n")
+
+    (listing,) = node.read("lvmthin: local-lvm\n\tthinpool data\n\tvgname pve\n\n").value or ()
+
+    assert "  \n" in capture.read_text()
+    assert listing.names == tuple(capture.read_text().split())
 
 
 def test_volumes_source_lists_only_enabled_local_non_zfs_storages_that_hold_guest_disks(node: FakeNode) -> None:

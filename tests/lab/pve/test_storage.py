@@ -122,7 +122,7 @@ def other_storages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str,
         ("thin:vm-100-disk-0", "snap_vm-100-disk-0_one"),
         ("ceph:vm-100-disk-0", "vm-100-disk-0@one"),
         ("btr:100/vm-100-disk-0.raw", "vm-100-disk-0@one"),
-        ("btr:100/subvol-100-disk-0.subvol", "subvol-100-disk-0@one"),
+        ("btr:100/subvol-100-disk-0.subvol", "subvol-100-disk-0.subvol@one"),
     ],
 )
 def test_lvm_thin_rbd_and_btrfs_roll_back_to_any_snapshot_and_keep_the_others(
@@ -192,7 +192,9 @@ def test_emulated_lvs_and_rbd_list_volumes_and_their_snapshots(
     storage.take_snapshot(disk, "one", zfs)
 
     assert copies.main(argv) == 0
-    assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == names
+    lines = capsys.readouterr().out.splitlines()
+    assert [line.split()[0] for line in lines] == names
+    assert program != "lvs" or len(set(map(len, lines))) == 1, "lvs pads its column"
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,12 @@ ALL_STORAGES = (
 """A storage.cfg with a storage of every type."""
 
 
+def _as_listed(kind: str, names: tuple[str, ...] | None) -> list[str]:
+    """Return the names as the storage's program prints them. ``lvs`` pads them to the width of the longest one."""
+    width = max(map(len, names), default=0) if names and kind in ("lvm", "lvmthin") else 0
+    return [name.ljust(width) for name in names or ()]
+
+
 class Storages:
     """The part of :class:`World` that holds volumes. Only volumes on ``local-zfs`` have data."""
 
@@ -61,7 +67,9 @@ class Storages:
         text = ""
         for (storage, kind), names in self.storage_contents.get(node.name, {}).items():
             text += f"storage\t{storage}\t{kind}\n"
-            for name, _, tag in (entry.partition(":") for entry in names or ()):
+            if pool := re.search(rf"^rbd: {storage}\n\tpool (\S+)", self.storage_cfg, re.MULTILINE):
+                text += f"option\t-p\noption\t{pool[1]}\n"
+            for name, _, tag in (entry.partition(":") for entry in _as_listed(kind, names)):
                 text += f"inside\t{name}\t{tag}\n" if tag else f"name\t{name}\n"
             text += "" if names is None else "whole\n"
         return 0, text, ""
@@ -76,7 +84,8 @@ class Storages:
                 text += "\n".join(listed) + f"\n@probe {status or int(not listed)} storage-{storage}\n"
         for (storage, kind), volumes in self.storage_contents.get(node.name, {}).items():
             if kind in ("dir", "lvmthin"):
-                text += "\n".join(volumes or ()) + f"\n@probe {124 if volumes is None else 0} storage-{storage}\n"
+                text += "\n".join(_as_listed(kind, volumes))
+                text += f"\n@probe {124 if volumes is None else 0} storage-{storage}\n"
         return 0, text, ""
 
     def _held_volumes(self, node: WorldNode) -> Answer:

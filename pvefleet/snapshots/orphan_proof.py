@@ -1,0 +1,77 @@
+"""Decide whether ``snapshot.orphans`` prints the command that deletes an orphan, or the command that inspects it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+
+from pvefleet.cluster.advice.deletion import Deletion
+from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.verdict import Verdict, unmet
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.inventory import Guest, guests_by_vmid
+from pvefleet.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.guests.storages import uses_volume_chain, volumes_of
+from pvefleet.guests.volume_users import configs_are_complete, guests_are_idle, users_of, volume_is_unreferenced
+from pvefleet.snapshots.report import Orphan, OrphanKind
+
+IN_VOLUME_CHAIN = "newer volumes of the chain may depend on the snapshot"
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """An orphan whose deletion has yet to be proven safe.
+
+    Attributes:
+        command, inspection: the commands that delete and that inspect the orphan.
+        storages: the storages on which the command deletes something.
+        deletes_volume: whether the command deletes a volume, and not only a snapshot of it.
+        doubt: a reason against the deletion that is already known.
+    """
+
+    orphan: Orphan
+    command: str
+    inspection: str
+    storages: tuple[str, ...]
+    deletes_volume: bool = False
+    doubt: str = ""
+
+
+def missing_on_disk(facts: ClusterFacts, guest: Guest, name: str, disk: str, inspection: str) -> Candidate:
+    """Return the candidate for the configured snapshot *name*, which *disk* lacks. Its other disks would lose it."""
+    snapshots = [snapshot for snapshot in (guest.conf.snapshots if guest.conf else ()) if snapshot.name == name]
+    storages = sorted({storage for snapshot in snapshots for storage, _ in volumes_of(snapshot)})
+    known = replication_view(facts).storages or {}
+    return Candidate(
+        Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, name, None),
+        f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {name} --force 1",
+        inspection,
+        tuple(storages),
+        doubt=IN_VOLUME_CHAIN if any(uses_volume_chain(known.get(storage)) for storage in storages) else "",
+    )
+
+
+def with_command(facts: ClusterFacts, candidate: Candidate, unread_storages: Collection[str]) -> Orphan:
+    """Return the orphan with its deleting command if that is proven safe, or else with its inspecting command."""
+    proof = _proof(facts, candidate, unread_storages)
+    deletion = Deletion(candidate.orphan.node, candidate.command, candidate.inspection, proof)
+    if command := deletion.proven_command:
+        return replace(candidate.orphan, command=command)
+    return replace(candidate.orphan, doubt=proof.why, inspection=deletion.inspection)
+
+
+def _proof(facts: ClusterFacts, candidate: Candidate, unread_storages: Collection[str]) -> Verdict:
+    orphan = candidate.orphan
+    if replication_view(facts).storages is None:
+        return unmet("storage.cfg could not be read")
+    if unread := next((storage for storage in candidate.storages if storage in unread_storages), None):
+        return unmet(f"storage {unread} could not be read completely")
+    if candidate.doubt:
+        return unmet(candidate.doubt)
+    owner = guests_by_vmid(facts).get(orphan.vmid)
+    idle = guests_are_idle((*filter(None, [owner]), *users_of(facts, orphan.dataset)))
+    if not idle.met:
+        return idle
+    if candidate.deletes_volume or owner is None:
+        return volume_is_unreferenced(facts, node=orphan.node, volume=orphan.dataset)
+    return configs_are_complete(facts, node=orphan.node)
