@@ -112,11 +112,12 @@ def plan_replica_recovery(
     if copy.modified_datasets and copy.newer_datasets:
         file = f"{CONFIG_DIRECTORIES[wanted.type]}/{wanted.vmid}.conf"
         names = {node.name: node.pve_name for node in facts.nodes}
-        rollbacks = "; ".join(f"zfs rollback -r {disk.dataset}@{copy.snapshot}" for disk in wanted.disks)
+        datasets = " ".join(disk.dataset for disk in wanted.disks)
         return (
             f"the disks on {target.name} have data that is newer than their last common snapshot; if the guest last "
             f"ran there, keep that data: mv /etc/pve/nodes/{names[source]}/{file} /etc/pve/nodes/{names[target.name]}/"
-            f"{file}; otherwise, discard it on {target.name} and repeat this command: {rollbacks}"
+            f"{file}; otherwise, roll each disk back to snapshot {copy.snapshot}, which discards that data, and repeat "
+            f"this command; first review the data on {target.name}: zfs list -r -t all -o name,written {datasets}"
         )
     is_job_target = any(effective_target(view, job) == target.name for job in own_jobs)
     doubt = identity_doubt(wanted, copy, target.name, is_job_target=is_job_target, jobs=[job.id for job in own_jobs])

@@ -259,11 +259,9 @@ class Salvage(Procedure[Premise]):
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         if outcome.applied:
             yield native_step(f"list the saved disks on {self.node}", "zfs list | grep salvage-", node=self.node)
-            yield native_step(
-                "a saved VM disk is available as /dev/zvol/NAME; delete it when neither its data nor its "
-                "snapshots, such as sanoid's, are needed",
-                "zfs destroy -r NAME",
-                node=self.node,
+            yield remark(
+                "a saved VM disk is available as /dev/zvol/NAME; destroy it only when neither its data nor its "
+                "snapshots, such as sanoid's, are needed"
             )
             yield remark(
                 f"if /dev/zvol/NAME-part1 is missing, {self.node} may have activated LVM inside the disk, and the old "

@@ -86,3 +86,24 @@ def volume_is_unreferenced(facts: ClusterFacts, *, node: str, volume: str) -> Ve
     if users := users_of(facts, volume):
         return unmet(f"the configuration of guest {users[0].vmid} refers to {disk_name(volume)}")
     return configs_are_complete(facts, node=node)
+
+
+def snapshot_is_unreferenced(facts: ClusterFacts, *, node: str, volume: str, name: str) -> Verdict:
+    """Check that no guest that uses *volume* has the snapshot *name*, or a task that may be using it."""
+    for user in users_of(facts, volume):
+        if user.conf and any(snapshot.name == name for snapshot in user.conf.snapshots):
+            return unmet(f"guest {user.vmid} has a snapshot named {name}")
+    return _users_are_known_and_idle(facts, node, volume)
+
+
+def volume_is_stale_copy(facts: ClusterFacts, *, node: str, volume: str) -> Verdict:
+    """Check that every guest that uses the local *volume* is on another node, and is not being migrated."""
+    for user in users_of(facts, volume):
+        if user.node == node:
+            return unmet(f"guest {user.vmid} on {node} uses {disk_name(volume)}")
+    return _users_are_known_and_idle(facts, node, volume)
+
+
+def _users_are_known_and_idle(facts: ClusterFacts, node: str, volume: str) -> Verdict:
+    idle = guests_are_idle(users_of(facts, volume))
+    return configs_are_complete(facts, node=node) if idle.met else idle

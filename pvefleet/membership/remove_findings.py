@@ -16,6 +16,7 @@ from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.core.advice import manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.expected import OFFLINE_NODE_NOT_CHECKED
 from pvefleet.findings.guests import GUESTS_OF_FORMER_NODE
@@ -189,7 +190,7 @@ def _ceph_findings(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str])
         return
     commands = [
         f"ceph osd out $(ceph osd ls-tree {name})  # then wait for HEALTH_OK",
-        f"for id in $(ceph osd ls-tree {name}); do ceph osd purge $id --yes-i-really-mean-it; done",
+        f"for id in $(ceph osd ls-tree {name}); do ceph osd safe-to-destroy $id; done  # purge only the safe OSDs",
         f"ceph osd crush remove {name}",
     ]
     if node_references.has_ceph_monitor(node_references.find_node_references(facts, name, staying), name):
@@ -205,7 +206,7 @@ def _reference_findings(
     lines = node_references.find_node_references(facts, node.pve_name, staying)
     jobs = node_references.jobs_replicating_to(lines, node.pve_name)
     if jobs and not dead:
-        commands = tuple(f"pvesr delete {job}" for job in jobs)
+        commands = tuple(f"{PROGRAM} replication.delete {job}" for job in jobs)
         message = f"{node.name} is the target of {count(len(jobs), 'replication job')}"
         fix = NODE_SEPARATED.fix if node.name in separated_nodes(facts) else ()
         yield LEAVING_NODE_IS_REPLICA_TARGET.finding(node.name, message, commands, fix=fix, job=jobs[0])

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from pvefleet.core.program import PROGRAM
 from pvefleet.failover.decide import FailoverOptions, StartPolicy, candidate_nodes, decide_failover, left_membership_at
 from pvefleet.failover.decision import Decision
 from pvefleet.failover.findings import failover_findings, failover_row
@@ -85,10 +86,10 @@ def test_failover_lists_changes_made_after_the_last_replication_with_their_fixes
     (guest,) = decide(world).going
 
     assert guest.stale == (
-        "snapshot late was taken after the last replication and is not in the replica; delete it: qm delsnapshot 100 "
-        "late --force 1",
-        "snapshot early cannot be rolled back because its RAM state is not in the replica; delete it: qm delsnapshot "
-        "100 early --force 1",
+        "snapshot late is missing on a disk of the replica; check it after the failover: "
+        f"{PROGRAM} snapshot.orphans --guests 100",
+        "snapshot early cannot be rolled back because its RAM state is not in the replica; to delete it: "
+        f"{PROGRAM} snapshot.delete 100 early",
         "scsi0 was resized after the last replication, and the replica has 4G; update the configuration: qm disk "
         "rescan --vmid 100",
     )

@@ -11,6 +11,7 @@ import pytest
 from pvefleet.core.evidence import Proof
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -175,12 +176,13 @@ def test_removal_lists_each_setting_that_refers_to_the_node_with_a_command_to_ch
 
     assert finding.evidence == (
         "/etc/pve/storage.cfg, nfs: backup: pvesm set backup --nodes pve01",
-        "/etc/pve/storage.cfg, dir: scratch: pvesm remove scratch",
+        "/etc/pve/storage.cfg, dir: scratch: remove the storage unless a guest still refers to it: "
+        "grep -rF --include='*.conf' scratch: /etc/pve/nodes",
         "/etc/pve/ha/rules.cfg, node-affinity: web: ha-manager rules set node-affinity web --nodes pve01:2",
         "/etc/pve/jobs.cfg, vzdump: nightly: pvesh set /cluster/backup/nightly --node pve01",
-        "/etc/pve/replication.cfg, local: 100-0: pvesr delete 100-0 --force 1",
+        f"/etc/pve/replication.cfg, local: 100-0: {PROGRAM} replication.delete 100-0 --forget",
         "/etc/pve/replication.cfg, local: 104-0: the job continues from the next node that runs guest 104; "
-        "to delete the job: pvesr delete 104-0 --force 1",
+        f"to delete the job: {PROGRAM} replication.delete 104-0 --forget",
         "/etc/pve/mapping/pci.cfg, gpu: map id=10de:1,node=pve04,path=0000:01:00.0",
     )
 
@@ -193,7 +195,7 @@ def test_removal_of_a_live_node_lists_its_outgoing_replication_jobs() -> None:
 
     assert finding.evidence == (
         "/etc/pve/replication.cfg, local: 104-0: the job continues from the next node that runs guest 104; "
-        "to delete the job: pvesr delete 104-0",
+        f"to delete the job: {PROGRAM} replication.delete 104-0",
     )
 
 

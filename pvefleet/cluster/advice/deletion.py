@@ -29,9 +29,10 @@ class Deletion:
         """The deleting command, or an empty string if the proof is incomplete."""
         return self.command if self.proof.met else ""
 
-    def step(self, text: str, *, condition: str = "") -> NextStep:
-        """Return the step that deletes, with its *text* and *condition*, or else the step that inspects."""
+    def step(self, text: str, *, situation: str = "") -> NextStep:
+        """Return the step *text* that deletes, or else the step that inspects. Both begin with the *situation*."""
+        prefix = f"{situation}; " if situation else ""
         if command := self.proven_command:
-            return native_step(text, command, node=self.node, condition=condition)
-        text = f"Do not delete anything yet: {self.proof.why}. Check on {self.node}"
-        return native_step(text, self.inspection, node=self.node)
+            return native_step(f"{prefix}{text}", command, node=self.node)
+        doubt = f"{prefix}do not delete it yet" if prefix else "Do not delete it yet"
+        return native_step(f"{doubt}, because {self.proof.why}. Check on {self.node}", self.inspection, node=self.node)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 
 from pvefleet.cluster.ha_model import HaModel
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.mentions import Mention
 
@@ -59,8 +60,8 @@ def removal_advice(line: Mention, pve_name: str, remaining_node: str, ha: HaMode
     )
     if (line.file, key) == ("ha/rules.cfg", "nodes") and _without_node(value, pve_name):
         command = " ".join((command, *ha.resources_option(_section_id(line))))
-    force = " --force 1" if dead and build_command and line.file == REPLICATION_CFG else ""
-    return f"/etc/pve/{line.file}, {line.section or 'top level'}: {command}{force}"
+    forget = " --forget" if dead and build_command and line.file == REPLICATION_CFG else ""
+    return f"/etc/pve/{line.file}, {line.section or 'top level'}: {command}{forget}"
 
 
 def _section_id(line: Mention) -> str:
@@ -82,14 +83,18 @@ def _set_or_remove(set_: str, remove: str) -> Callable[[str, str, str], str]:
 
 
 _REMOVAL_COMMANDS: Mapping[tuple[str, str], Callable[[str, str, str], str]] = {
-    ("storage.cfg", "nodes"): _set_or_remove("pvesm set", "pvesm remove"),
+    ("storage.cfg", "nodes"): lambda name, rest, _other: (
+        f"pvesm set {name} --nodes {rest}"
+        if rest
+        else f"remove the storage unless a guest still refers to it: grep -rF --include='*.conf' {name}: /etc/pve/nodes"
+    ),
     ("ha/rules.cfg", "nodes"): _set_or_remove("ha-manager rules set node-affinity", "ha-manager rules remove"),
     ("ha/groups.cfg", "nodes"): _set_or_remove("ha-manager groupset", "ha-manager groupremove"),
     ("jobs.cfg", "node"): lambda name, _rest, other: f"pvesh set /cluster/backup/{name} --node {other}",
-    (REPLICATION_CFG, "target"): lambda name, _rest, _other: f"pvesr delete {name}",
+    (REPLICATION_CFG, "target"): lambda name, _rest, _other: f"{PROGRAM} replication.delete {name}",
     (REPLICATION_CFG, "source"): lambda name, _rest, _other: (
         f"the job continues from the next node that runs guest {name.partition('-')[0]}; to delete the job: "
-        f"pvesr delete {name}"
+        f"{PROGRAM} replication.delete {name}"
     ),
     ("sdn/zones.cfg", "nodes"): lambda name, rest, _other: (
         f"pvesh set /cluster/sdn/zones/{name} --nodes {rest}" if rest else f"pvesh delete /cluster/sdn/zones/{name}"

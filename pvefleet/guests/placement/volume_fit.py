@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from shlex import join
 
+from pvefleet.cluster.advice.deletion import Deletion
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.replicas.target_only import pool_of, replicated_datasets
@@ -29,6 +30,7 @@ from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.storage_fit import node_storages
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
+from pvefleet.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
 
 _DISK = re.compile(r"[^/:]+:(?:.*/)?(?:vm|base|subvol|basevol)-[0-9]+-(?!cloudinit)[^/]+")
 _BASE = re.compile(r"([^:]+:base(?:vol)?-([0-9]+)-[^/]+)/")
@@ -90,7 +92,9 @@ def leftover_snapshots(facts: ClusterFacts, guest: Guest, name: str, disks: Mapp
         else:
             continue
         if exists:
-            remove = native_step(f"Remove the snapshot on {guest.node}", join(argv), node=guest.node)
+            proof = snapshot_is_unreferenced(facts, node=guest.node, volume=volume, name=name)
+            deletion = Deletion(guest.node, join(argv), search_command(volume), proof)
+            remove = deletion.step(f"Remove the snapshot on {guest.node}")
             yield Obstacle(f"an interrupted task has left the snapshot {argv[-1]} of {key}", fix=(remove,))
 
 
@@ -107,7 +111,8 @@ def old_image_obstacles(facts: ClusterFacts, guest: Guest, node: str) -> Iterato
     """Yield an obstacle for each of the :func:`cloud_init_images` on *node*."""
     for image in cloud_init_images(facts, guest, node, SAME_STORAGES):
         text = f"Remove the image, which every start creates again, on {node}"
-        remove = native_step(text, join(("zfs", "destroy", image)), node=node)
+        proof = volume_is_stale_copy(facts, node=node, volume=image)
+        remove = Deletion(node, join(("zfs", "destroy", image)), search_command(image), proof).step(text)
         yield Obstacle(f"the old cloud-init image {image} on {node} blocks the migration", fix=(remove,))
 
 

@@ -17,6 +17,7 @@ from functools import lru_cache
 
 from pvefleet.cluster.replicas.target_only import Pool
 from pvefleet.core.formatting import span
+from pvefleet.core.program import PROGRAM
 from pvefleet.guests.needs import Needs
 
 _REPLICATION = re.compile(r"__replicate_(?P<job>[1-9][0-9]{2,8}-[0-9]{1,9})_(?P<time>[0-9]{1,12})__")
@@ -152,16 +153,17 @@ def outdated_config_notes(guest: Needs, pool: Pool) -> Iterator[str]:
 
     The guest starts regardless. But deleting a snapshot that exists only in the configuration fails and leaves a lock.
     """
-    program = "qm" if guest.type == "qemu" else "pct"
     memories = dict(guest.ram_states)
     for name in guest.snapshots:
-        remove = f"{program} delsnapshot {guest.vmid} {name} --force 1"
         if any(all(snapshot.name != name for snapshot in pool.snapshots.get(disk.dataset, ())) for disk in guest.disks):
-            yield f"snapshot {name} was taken after the last replication and is not in the replica; delete it: {remove}"
+            yield (
+                f"snapshot {name} is missing on a disk of the replica; check it after the failover: "
+                f"{PROGRAM} snapshot.orphans --guests {guest.vmid}"
+            )
         elif name in memories and memories[name] not in pool.datasets:
             yield (
-                f"snapshot {name} cannot be rolled back because its RAM state is not in the replica; delete it: "
-                f"{remove}"
+                f"snapshot {name} cannot be rolled back because its RAM state is not in the replica; to delete it: "
+                f"{PROGRAM} snapshot.delete {guest.vmid} {name}"
             )
     for disk in guest.disks:
         found = pool.datasets.get(disk.dataset)

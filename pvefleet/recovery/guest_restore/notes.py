@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
 
+from pvefleet.cluster.advice.deletion import Deletion
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import listed
@@ -15,11 +16,13 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.backup.archive_configs import DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.guests.backup.hold import KEEP_HA
 from pvefleet.guests.backup.other_site import site_held_for
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.guests.volume_users import search_command, volume_is_unreferenced
 from pvefleet.recovery.guest_restore.checks import has_damaged_archive
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.decide import Decision, lacking_disk_note
@@ -62,7 +65,10 @@ def restore_advice(
     outcome: Outcome[Premise], backups: Mapping[int, ChosenBackup], options: RestoreOptions, key: str
 ) -> Iterator[NextStep]:
     """Yield the advice of ``guest.restore``."""
-    guests, facts = outcome.premise.guests, outcome.observe(frozenset({TASKS})) if outcome.observe else None
+    guests, facts = (
+        outcome.premise.guests,
+        outcome.observe(frozenset({TASKS, GUEST_CONFIGS})) if outcome.observe else None,
+    )
     lanes = [_Progress(guest, outcome) for guest in guests]
     if facts:
         yield from leftover_notes(facts, guests, key)
@@ -176,7 +182,7 @@ def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[NextSt
 
 
 def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
-    """Yield a note for each volume that a failed restore has left. *facts* must hold TASKS."""
+    """Yield a note for each volume that a failed restore has left. *facts* must hold TASKS and GUEST_CONFIGS."""
     read = {node.name for node in facts.responding_nodes if node[TASKS].value is not None}
     if unread := sorted({guest.node for guest in guests} - read):
         yield native_step(
@@ -188,19 +194,20 @@ def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: st
     for guest in guests:
         record = task_on(facts, node=guest.node, task=f"{LEFTOVERS}-{guest.vmid}-{key}")
         for volume in dict.fromkeys(filter(None, record.last_line.split(",") if record else ())):
-            text, command = _describe_leftover(guest, volume)
-            text = f"a failed restore of {guest.label} on {guest.node} {text}"
-            yield native_step(text, command, node=guest.node)
+            yield leftover_step(facts, guest, volume)
 
 
-def _describe_leftover(guest: RestoredGuest, volume: str) -> tuple[str, str]:
-    """Return what is left, and the command that lists or deletes it."""
+def leftover_step(facts: ClusterFacts, guest: RestoredGuest, volume: str) -> NextStep:
+    """Return the step that lists, inspects or deletes what a failed restore has left."""
+    restore = f"a failed restore of {guest.label} on {guest.node}"
     if volume.endswith(":"):
-        return "may have left incomplete volumes; list them", f"pvesm list {volume[:-1]} --vmid {guest.vmid}"
-    left = "has left a volume that may be incomplete"
-    if any(parent and volume.startswith(f"{parent}/") for _, parent in guest.targets):
-        return f"{left}; to delete the volume", f"zfs destroy -r {shlex.quote(volume)}"
-    return f"{left}; remove the volume as an unused disk of the guest, or else with", f"pvesm free {volume}"
+        command = f"pvesm list {volume[:-1]} --vmid {guest.vmid}"
+        return native_step(f"{restore} may have left incomplete volumes; list them", command, node=guest.node)
+    is_dataset = any(parent and volume.startswith(f"{parent}/") for _, parent in guest.targets)
+    argv = ("zfs", "destroy", "-r", volume) if is_dataset else ("pvesm", "free", volume)
+    proof = volume_is_unreferenced(facts, node=guest.node, volume=volume)
+    deletion = Deletion(guest.node, shlex.join(argv), search_command(volume), proof)
+    return deletion.step("delete it", situation=f"{restore} has left the volume {volume}, which may be incomplete")
 
 
 def command_for_damaged_backup(backup: ChosenBackup, options: RestoreOptions) -> str:
