@@ -18,13 +18,14 @@ from pvefleet.core.inventory import Policy
 from pvefleet.engine.announcement import read_announcement
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import read_entries, read_header
+from pvefleet.engine.object_states import recorded_objects
 from pvefleet.facts.agent import alerts
 from pvefleet.facts.backup import trials as restore_tests
 from pvefleet.facts.backup.keys import BACKUP_KEYS
 from pvefleet.facts.backup.node_restore import RESTORE_STATE
 from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.runs.held_run import FOLDER
+from pvefleet.facts.runs.held_run import FOLDER, RUNS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.sources import ParseCache
@@ -76,6 +77,16 @@ def _emergency_shutdown(root: Path) -> Any:
     }
 
 
+def _run_objects(root: Path) -> Any:
+    """Return the objects that each run has recorded, by the name of its procedure."""
+    journals = sorted(below(root, FOLDER).glob("runs/*/journal"))
+    return {
+        read_header(journal.with_name("header").read_text()).procedure: objects
+        for journal in journals
+        if (objects := recorded_objects(read_entries(journal.read_text())))
+    }
+
+
 def _settings_after_release(root: Path) -> Any:
     """Release all held guests, and return the files that this changes."""
     pve = root / "etc/pve"
@@ -93,6 +104,8 @@ NODE_READERS: dict[str, Callable[[Path], Any]] = {
     "objectives": lambda root: objectives_of(with_installed_objectives(Policy(), below(root, alerts.OBJECTIVES_FILE))),
     "shutdown-marker": lambda root: _poll(root, LAST_SHUTDOWN),
     "emergency-shutdown": _emergency_shutdown,
+    "run-objects": _run_objects,
+    "fired-timer": lambda root: _poll(root, RUNS, "idle_seconds", "has_running_command"),
     "exported-keys": lambda root: _poll(root, BACKUP_KEYS),
     "held-guests": lambda root: _poll(root, HELD_GUESTS),
     "takeovers": lambda root: _poll(root, TAKEOVERS),

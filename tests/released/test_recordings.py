@@ -89,6 +89,20 @@ def test_every_runbook_template_value_renders_as_it_did_in_earlier_releases(rele
     assert native_commands(now) == native_commands(before) != []
 
 
+@pytest.mark.slow
+@releases_with("slow-web.fr.md")
+def test_prose_translation_from_an_earlier_release_keeps_the_commands_of_its_original(
+    release: Path, tmp_path: Path
+) -> None:
+    unpack(release, OWN_RUNBOOK, tmp_path)
+    argv = ["runbook.show", str(release / "slow-web.md"), "--set", "node=pve01", "--language"]
+
+    english, french = (replay([*argv, language], "--replay", tmp_path / OWN_RUNBOOK) for language in ("en", "fr"))
+
+    assert french.document["runbook"]["steps"][0]["title"] == "Lire les journaux"
+    assert native_commands(french) == native_commands(english) != []
+
+
 def native_commands(result: Result) -> list[str]:
     return [command["line"] for step in result.document["runbook"]["steps"] for command in step["native"]]
 

@@ -16,6 +16,7 @@ from lab import database_faults, scenes
 from lab.client import Lab
 from pvefleet.recovery.backup.encryption import encrypt
 from tests.released.reports import run_fab
+from tests.support.fab_process import FabProcess
 from tests.support.waiting import wait_for_script, wait_until
 
 _BASE = "/var/lib/pvefleet"
@@ -115,6 +116,26 @@ def take_over_guest(writer: Writer) -> None:
     writer.copy("pve01", "/etc/pve/pvefleet-takeovers")
 
 
+def roll_back_guest(writer: Writer) -> None:
+    """Store the journal of a rollback, which records the identity and the content of a guest and its snapshot."""
+    writer.change("snapshot.create", "150", "one")
+    run = writer.change("snapshot.rollback", "150", "one")
+    writer.copy("pve01", f"{_BASE}/runs/{run}/header {_BASE}/runs/{run}/journal")
+
+
+def let_revert_timer_fire(writer: Writer) -> None:
+    """Kill a link test while it blocks the link, and store the lease and the run after its timer has fired."""
+    argv = ("cluster.test-link", "--link", "1", "--node", "pve02", "--disarm-ha", "--yes")
+    running = FabProcess(writer.lab.hosts_toml, Path(writer.env["PVEFLEET_STATE"], "killed"), *argv)
+    running.until("drop/pve02", "intent")
+    wait_for_script(writer.lab, "pve02", "nft list tables | grep .")
+    running.kill()
+    fired = wait_for_script(writer.lab, "pve02", f"ls {_BASE}/runs/*/fired", 120).strip()
+    run = fired.removesuffix("/fired")
+    writer.copy("pve02", f"{_BASE}/lease {run}/header {run}/journal {fired}")
+    writer.fab("run.clean", "--run", Path(run).name, "--yes")
+
+
 def download_backup(writer: Writer) -> None:
     writer.shell("pve01", _STORAGE_KEY)
     writer.shell("pve02", "mkdir -p /etc/network; cat >/etc/network/interfaces; qm set 101 --onboot 1", _INTERFACES)
@@ -176,6 +197,8 @@ def restore_node(writer: Writer) -> None:
 
 SCENARIOS = (
     take_over_guest,
+    roll_back_guest,
+    let_revert_timer_fire,
     download_backup,
     download_without_secrets,
     alert_and_repair_database,
