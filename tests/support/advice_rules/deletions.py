@@ -58,6 +58,9 @@ def is_deleting(command: str) -> bool:
 
 def violations(advice: Advice) -> Iterator[str]:
     """Yield one sentence for each command of *advice* that deletes something without proof."""
-    for step in advice.steps if advice.origin not in KNOWN_VIOLATIONS else ():
+    if advice.origin in KNOWN_VIOLATIONS:
+        # A plan or refusal repeats the commands of its findings.
+        _proven.update(step.command for step in advice.steps)
+    for step in advice.steps:
         if step.kind is NextStepKind.NATIVE and is_deleting(step.command) and step.command not in _proven:
             yield f"`{step.command}` deletes something, but is not the proven command of a Deletion"
