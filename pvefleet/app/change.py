@@ -14,6 +14,7 @@ from typing import Any
 from pvefleet.app.command_ids import with_command_id
 from pvefleet.app.consent import SecretSource, collect_secrets, confirm_plan, parse_accepts
 from pvefleet.app.next_commands import (
+    ending_with,
     resumable_without_terminal,
     typed_command,
     with_off_statements,
@@ -26,9 +27,10 @@ from pvefleet.cluster.identity import require_matching_identity
 from pvefleet.cluster.nodes.standing import without_unjoined_nodes
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.runs.report import PlanReport, RunEvent, RunReport
-from pvefleet.core.advice import Hint, pvefleet_step, run_next
+from pvefleet.core.advice import manual_step, pvefleet_step, run_next
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import program_name
+from pvefleet.core.statements import REASON
 from pvefleet.engine import lease_storage, planning, runs
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Procedure
@@ -205,9 +207,7 @@ def _plan_and_run(
         if options.plan:
             if options.quiet or planned.report.refusals or not planned.report.steps:
                 return planned.report
-            return replace(
-                planned.report, next_command=_command_to_apply(sys.argv, asks_to_apply=options.asks_to_apply)
-            )
+            return ending_with(planned.report, _command_to_apply(sys.argv, asks_to_apply=options.asks_to_apply))
         if options.unattended:
             lease_storage.raise_if_only_blocker(planned.report)
         if planned.report.refusals:
@@ -245,10 +245,10 @@ def _refusal_error(report: PlanReport, options: ChangeOptions, typed: str) -> Re
     shows_plan = not (options.as_json or options.quiet)
     if shows_plan:
         present_plan(report, lambda _report: print_refused_plan)
-    hint: Hint = report.advice or run_next(report.next_command)
+    hint = report.advice or run_next(report.next_command)
     if flags := accept_flags(report):
-        accept = pvefleet_step("replace REASON and run", f"{typed} {flags}", condition="to accept the risk")
-        hint = accept if typed else f"to accept the risk, add {flags}"
+        accept = pvefleet_step(f"replace {REASON} and run", f"{typed} {flags}", condition="to accept the risk")
+        hint = (accept if typed else manual_step(f"add {flags}", condition="to accept the risk"), *hint)
     return Refused(
         f"refused, no changes were made: {refusal(report) if shows_plan else report.reasons[0]}",
         hint=hint,
@@ -266,7 +266,12 @@ def _obtain_consent(planned: planning.Planned, options: ChangeOptions, environme
     alternatives = planned.procedure.confirmation(planned.premise).older
     try:
         return confirm_plan(
-            report, yes=options.yes, confirm=options.confirm, environment=environment, alternatives=alternatives
+            report,
+            yes=options.yes,
+            confirm=options.confirm,
+            environment=environment,
+            alternatives=alternatives,
+            is_withheld=options.as_json and not prompts,
         )
     except Refused as refused:
         if environment.interactive or not typed:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from pvefleet.app.registry import view_of
 from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.core.confirmation import same_confirmation
 from pvefleet.core.errors import Refused, UsageError
@@ -20,6 +21,7 @@ from pvefleet.engine.procedure import Lane, Secrets
 from pvefleet.engine.run_context import RunContext
 from pvefleet.findings.catalogue import CATALOGUE, kind_by_code
 from pvefleet.fleet.environment import Environment
+from pvefleet.views.present import present_plan
 
 _ATTEMPTS = 3
 
@@ -75,7 +77,7 @@ def _parse_accept(value: str) -> Accept:
     if not reason.strip():
         raise UsageError(
             f"--accept {value} lacks a reason",
-            hint="use --accept CODE:SUBJECT='REASON'; the reason is recorded in the run journal",
+            hint="add an equals sign and your reason to the option; the reason is recorded in the run journal",
         )
     if code not in CATALOGUE:
         raise UsageError(f"unknown finding code {code} in --accept", hint="--plan shows the codes that apply")
@@ -83,7 +85,7 @@ def _parse_accept(value: str) -> Accept:
         raise UsageError(
             f"--accept {code} requires a subject, because each case must be accepted separately: "
             f"{kind_by_code(code).name}",
-            hint=f"use --accept {code}:SUBJECT='REASON' for each subject that --plan lists",
+            hint=f"write {code}:SUBJECT in place of {code}, and repeat the option for each subject that --plan lists",
         )
     return Accept(code, subject.strip(), reason.strip())
 
@@ -104,17 +106,31 @@ def require_consent(question: str, *, yes: bool, environment: Environment) -> No
 
 
 def confirm_plan(
-    report: PlanReport, *, yes: bool, confirm: str, environment: Environment, alternatives: Sequence[str] = ()
+    report: PlanReport,
+    *,
+    yes: bool,
+    confirm: str,
+    environment: Environment,
+    alternatives: Sequence[str] = (),
+    is_withheld: bool = False,
 ) -> str:
-    """Return the plan's confirmation text, if it has one, once the operator agrees. ``--yes`` never replaces it."""
+    """Return the plan's confirmation text, if it has one, once the operator agrees. ``--yes`` never replaces it.
+
+    If the plan *is_withheld*, as with ``--json``, it is shown before an error that names its confirmation text.
+    """
     confirmation = report.confirmation
     purpose = f"{report.summary}{in_parentheses(report.cluster)}"
     if not confirmation:
         require_consent(f"{purpose[:1].upper()}{purpose[1:]}?", yes=yes, environment=environment)
         return ""
-    return require_confirmation_text(
-        confirmation, purpose, confirm=confirm, environment=environment, alternatives=alternatives
-    )
+    try:
+        return require_confirmation_text(
+            confirmation, purpose, confirm=confirm, environment=environment, alternatives=alternatives
+        )
+    except Refused:
+        if is_withheld:
+            present_plan(report, view_of)
+        raise
 
 
 def require_confirmation_text(

@@ -17,6 +17,7 @@ from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.parse_errors import unknown_command_error
 from pvefleet.app.read_only import require_allowed
 from pvefleet.app.scope import Targets, with_default_cluster
+from pvefleet.app.statements import refuse_placeholders
 from pvefleet.app.task import dispatch_change
 from pvefleet.app.task_definition import TaskDefinition, validate_arguments
 from pvefleet.core.advice import pvefleet_step
@@ -58,6 +59,7 @@ def call_task(
     is None. The task gets new connections, which are closed afterwards.
     """
     arguments = _arguments(task, options)
+    refuse_placeholders(arguments | ({"accept": change.accept} if change else {}))
     fleet = _fleet(task, cluster, nodes)
     try:
         require_allowed(task, fleet, arguments, plan=change is not None and change.plan)

@@ -8,10 +8,11 @@ from dataclasses import replace
 from itertools import pairwise
 
 from pvefleet.cluster.runs.report import PlanReport, RunReport
-from pvefleet.core.advice import manual_step, next_steps, pvefleet_step, suggest
+from pvefleet.core.advice import manual_step, next_steps, pvefleet_step, suggest, with_safe_end
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, program_name
+from pvefleet.core.statements import off_option
 from pvefleet.evidence.checks import needs_only_statement
 
 
@@ -59,23 +60,41 @@ def with_off_statements(report: PlanReport, typed: str) -> PlanReport:
     if not (typed and unconfirmed):
         return report
     nodes = [finding.subject for finding in unconfirmed]
-    options = "".join(f" --off {shlex.quote(node)}='how you verified it'" for node in nodes)
+    options = "".join(f" {off_option(shlex.quote(node))}" for node in nodes)
     fix = (
         manual_step(f"Verify on site that {listed(nodes)} {'is' if len(nodes) == 1 else 'are'} powered off"),
         pvefleet_step("Then repeat the command with your statement", typed + options),
     )
     findings = tuple(finding.with_advice(fix) if finding in unconfirmed else finding for finding in report.findings)
-    if report.advice != next_steps(unconfirmed[0].advice):
+    if report.advice != next_steps(unconfirmed[0].advice, unconfirmed[0].code):
         return replace(report, findings=findings)
     # A script that runs the next command must not make the statement by doing so.
     return replace(report, findings=findings, advice=fix, next_command=f"{PROGRAM} explain {unconfirmed[0].code}")
 
 
+def ending_with(plan: PlanReport, command: str) -> PlanReport:
+    """Return the result of ``--plan``, which ends with the *command* that carries the plan out.
+
+    A command that accepts a risk stands above the last line, even if the operator has typed that option.
+    """
+    advice = with_safe_end((pvefleet_step("run", command, condition="to apply the plan with the accepted risk"),))
+    if advice[-1].command == command:
+        return replace(plan, next_command=command)
+    return replace(plan, advice=advice, next_command=advice[-1].command)
+
+
 def resumable_without_terminal(report: RunReport, confirmation: str = "") -> RunReport:
-    """Return *report* with the options that ``run.resume`` needs where it cannot prompt."""
+    """Return *report* with the options that ``run.resume`` needs where it cannot prompt.
+
+    *confirmation* states that nodes are off. That may change before the resume, so the next command lacks it.
+    """
     command = report.next_command
     if suggest(command).task != "run.resume":
         return report
-    complete = command + (f" --confirm {shlex.quote(confirmation)}" if confirmation else "") + " --yes"
+    complete = f"{command} --yes"
     advice = tuple(replace(step, command=complete) if step.command == command else step for step in report.advice)
+    if confirmation:
+        stated = f"{command} --confirm {shlex.quote(confirmation)} --yes"
+        condition = "if you have verified that the unreachable nodes are still powered off"
+        advice = (*advice[:-1], pvefleet_step("resume the run", stated, condition=condition), *advice[-1:])
     return replace(report, advice=advice, next_command=complete)

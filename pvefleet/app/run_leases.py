@@ -14,6 +14,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement, off_statement
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import off_option
 from pvefleet.engine import lease, lease_storage, run_report, runs
 from pvefleet.engine.journal import last_epoch
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
@@ -101,7 +102,7 @@ def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str
             continue
         hint: Hint = proof.findings[0].advice
         if not (proof.alive or entry.bmc or entry.name in stated):
-            statements = " ".join(f"--off {entry.name}='how you verified it'" for entry in entries if not entry.bmc)
+            statements = " ".join(off_option(entry.name) for entry in entries if not entry.bmc)
             hint = pvefleet_step(
                 "verify on site that the node is powered off, then", f"{PROGRAM} run.clean --run {run} {statements}"
             )

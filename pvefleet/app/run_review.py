@@ -103,7 +103,13 @@ def obtain_consent(
             ),
         )
     else:
-        confirm_plan(plan, yes=options.yes, confirm=options.confirm, environment=environment)
+        confirm_plan(
+            plan,
+            yes=options.yes,
+            confirm=options.confirm,
+            environment=environment,
+            is_withheld=options.as_json and bool(options.confirm),
+        )
 
 
 def _impact(run: KnownRun, procedure: Procedure[Any], review: Review) -> Iterator[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -289,7 +290,7 @@ def _continue_run(
         if goal is RunState.DONE:
             # The procedure's own confirmation text includes the statements.
             if not plan.confirmation:
-                _confirm_still_off(procedure, [name for name, _ in known.unread], options, fleet)
+                _confirm_still_off(run, procedure, [name for name, _ in known.unread], options, fleet)
             collect_secrets(context, runs.lanes_of(selected.header, procedure))
             report = runs.resume(*takeover, risks, review)
         else:
@@ -365,7 +366,7 @@ def _confirm_run_belongs_to_cluster(fleet: Fleet, found: KnownRun, options: Chan
 
 
 def _confirm_still_off(
-    procedure: Procedure[Any], unreachable: Sequence[str], options: ChangeOptions, fleet: Fleet
+    run: str, procedure: Procedure[Any], unreachable: Sequence[str], options: ChangeOptions, fleet: Fleet
 ) -> None:
     """Ask the operator to confirm again that the nodes are off: they may have been started since the run began."""
     statements, entries = procedure.special_hosts.statements, fleet.inventory.nodes if fleet.inventory else ()
@@ -374,13 +375,22 @@ def _confirm_still_off(
     )
     silent = {*unreachable, *(node.name for facts in other_clusters for node in facts.nodes if not node.responded)}
     stated = ", ".join(statement.text for node, statement in statements.items() if node in silent)
-    if stated:
-        require_confirmation_text(
-            stated,
-            "state that the unreachable nodes are still powered off",
-            confirm=options.confirm,
-            environment=fleet.environment,
-        )
+    if not stated:
+        return
+    purpose = "state that the unreachable nodes are still powered off"
+    try:
+        require_confirmation_text(stated, purpose, confirm=options.confirm, environment=fleet.environment)
+    except Refused as refused:
+        if fleet.environment.interactive:
+            raise
+        nodes = ", ".join(node for node in statements if node in silent)
+        raise Refused(
+            f"refused, no changes were made: the run assumes that these unreachable nodes are still off: {nodes}",
+            hint=pvefleet_step(
+                "verify on site that they are still powered off, then run",
+                f"{PROGRAM} run.resume {run} --confirm {shlex.quote(stated)} --yes",
+            ),
+        ) from refused
 
 
 def left_nothing_behind(known: KnownRun) -> bool:

@@ -16,6 +16,7 @@ from pvefleet.app.error_output import report_error
 from pvefleet.app.hangup import hangup_as_interrupt
 from pvefleet.app.read_only import require_allowed
 from pvefleet.app.scope import CLUSTER_VARIABLE
+from pvefleet.app.statements import ask_for_statements, refuse_placeholders
 from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, join_with_or, validate_arguments
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, PvefleetError, Undelivered, UsageError
@@ -67,6 +68,7 @@ class FleetTask(TaskDefinition):
         if record and not anonymize:
             context.fleet = replace(context.fleet, record=Path(record))
         context.as_json = output is Output.JSON
+        self._require_statements(kwargs, can_ask=context.fleet.environment.interactive and not self.unattended)
         if self.asks_to_apply:
             kwargs["plan"] = not kwargs.pop("apply", False) or kwargs.get("plan", False)
         options = (
@@ -109,6 +111,19 @@ class FleetTask(TaskDefinition):
         if code not in NON_FATAL_CODES or (code and not with_executor):
             raise Exit(code=int(code))
         return code
+
+    def _require_statements(self, options: dict[str, Any], *, can_ask: bool) -> None:
+        """Exit if a statement in *options* is a placeholder that the operator does not replace at a prompt."""
+        try:
+            if can_ask:
+                ask_for_statements(options)
+            refuse_placeholders(options)
+        except PvefleetError as error:
+            report_error(error)
+            raise Exit(code=int(error.exit_code)) from error
+        except KeyboardInterrupt as interrupt:
+            report_error(UsageError("interrupted"))
+            raise Exit(code=int(ExitCode.INTERRUPTED)) from interrupt
 
     def _local_context(
         self, context: Any, source_options: Mapping[str, Any], options: Mapping[str, Any], node: str

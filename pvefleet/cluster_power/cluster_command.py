@@ -18,7 +18,7 @@ from pvefleet.cluster_power.emergency import record, restore
 from pvefleet.cluster_power.emergency.record import RECORDS, NewerFormat, NodeRecord, read_records
 from pvefleet.cluster_power.shutdown_cluster import Premise, ShutdownCluster
 from pvefleet.cluster_power.start_cluster import StartCluster
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import accept_step, pvefleet_step
 from pvefleet.core.errors import NotUnderstood, PvefleetError, Refused, UsageError
 from pvefleet.core.formatting import duration, listed
 from pvefleet.core.program import PROGRAM
@@ -219,8 +219,10 @@ def _wait(
             raise Refused(
                 f"timed out waiting for {listed(unreachable)}; no changes were made",
                 hint=(
-                    f"to continue without {unreachable[0]}, add --accept "
-                    f"{SITE_NODE_UNREACHABLE}:{unreachable[0]}=REASON"
+                    accept_step(
+                        f"{SITE_NODE_UNREACHABLE}:{unreachable[0]}", condition=f"to continue without {unreachable[0]}"
+                    ),
+                    pvefleet_step("Check why the nodes do not respond", f"{PROGRAM} cluster.nodes"),
                 ),
             )
         environment.pause(_PAUSE)

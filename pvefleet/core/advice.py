@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import accept_option
+
+_ACCEPT_OPTION = re.compile(r""" ?--accept[ =](?=['"]?([A-Z]+-[EWI]-\d+))(?:'[^']*'|"[^"]*"|[^\s'"])*""")
+"""An ``--accept`` option with its whole value. The group is the finding's code."""
 
 
 class NextStepKind(StrEnum):
@@ -60,6 +65,11 @@ class NextStep:
         """Whether the step is only a pvefleet command, as :func:`suggest` returns it."""
         return self.kind is NextStepKind.PVEFLEET and not (self.text or self.condition)
 
+    @property
+    def accepted_codes(self) -> tuple[str, ...]:
+        """The codes of the findings that the step accepts, or tells the operator to accept."""
+        return tuple(_ACCEPT_OPTION.findall(f"{self.text} {self.command}"))
+
     def map(self, change: Callable[[str], str]) -> NextStep:
         """Return the step with *change* applied to each of its texts."""
         return NextStep(self.kind, change(self.text), change(self.command), change(self.node), change(self.condition))
@@ -106,6 +116,11 @@ def manual_step(text: str, *, condition: str = "") -> NextStep:
     return NextStep(NextStepKind.MANUAL, text, "", "", condition)
 
 
+def accept_step(key: str, *, condition: str) -> NextStep:
+    """Return the step that tells the operator how to accept the risk *key*, which is ``CODE`` or ``CODE:SUBJECT``."""
+    return manual_step(f"add {accept_option(key)}", condition=condition)
+
+
 def remark(text: str) -> NextStep:
     """Return an explanation or a caution."""
     return NextStep(NextStepKind.REMARK, text)
@@ -130,15 +145,49 @@ def fix_text(fix: Sequence[NextStep], *, quote: str = "") -> str:
     return text[:-1] if fix and fix[-1].command else text
 
 
-def _first_actions(fix: Sequence[NextStep]) -> Fix:
-    """Return the first command of *fix*, preceded by the manual actions that come before it."""
-    end = next((number + 1 for number, step in enumerate(fix) if step.command), len(fix))
-    return tuple(step for step in fix[:end] if step.kind is not NextStepKind.REMARK)
+def without_acceptance(command: str) -> str:
+    """Return *command* without its ``--accept`` options. It then shows the risk instead of taking it."""
+    return _ACCEPT_OPTION.sub("", command)
 
 
-def next_steps(fix: Sequence[NextStep]) -> Fix:
-    """Return the start of *fix* for a line that is read alone. A command that needs nothing else stands alone."""
-    actions = _first_actions(fix)
+def _explain_risk(code: str) -> NextStep:
+    """Return the last step of advice whose only way forward is to accept the finding *code*."""
+    return pvefleet_step("Read about the risk before you accept it", f"{PROGRAM} explain {code}")
+
+
+def with_safe_end(fix: Fix) -> Fix:
+    """Return *fix* with a last step that accepts no risk. Operators run the last line without reading the rest."""
+    codes = fix[-1].accepted_codes if fix else ()
+    if not codes:
+        return fix
+    safe = _first_actions(fix, codes[0])
+    # Manual actions are repeated only if they lead to a command of the fix.
+    return (*fix, *(safe if safe[-1] in fix else safe[-1:]))
+
+
+def _first_actions(fix: Sequence[NextStep], code: str) -> Fix:
+    """Return the first command of *fix* that accepts no risk, preceded by the manual actions that come before it."""
+    actions: list[NextStep] = []
+    skipped: list[str] = []
+    for step in fix:
+        if step.command and step.accepted_codes and code not in step.accepted_codes:
+            # The risk belongs to the advised command, whose own refusal shows it.
+            step = replace(step, command=without_acceptance(step.command))
+        if step.accepted_codes:
+            skipped += step.accepted_codes
+        elif step.command:
+            return (*actions, step)
+        elif step.kind is not NextStepKind.REMARK:
+            actions.append(step)
+    return (*actions, _explain_risk(skipped[-1])) if skipped else tuple(actions)
+
+
+def next_steps(fix: Sequence[NextStep], code: str = "") -> Fix:
+    """Return the start of *fix* for a line that is read alone. A command that needs nothing else stands alone.
+
+    The result never accepts a risk. *code* is the finding that *fix* belongs to.
+    """
+    actions = _first_actions(fix, code)
     if len(actions) != 1 or (step := actions[0]).condition:
         return actions
     if step.kind is NextStepKind.PVEFLEET:

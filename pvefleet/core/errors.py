@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import IntEnum, StrEnum
 
-from pvefleet.core.advice import Hint, hint_steps, hint_text
+from pvefleet.core.advice import Hint, hint_steps, hint_text, with_safe_end
 
 
 class ExitCode(IntEnum):
@@ -68,7 +68,7 @@ class PvefleetError(Exception):
     def __init__(self, message: str, *, hint: Hint = ()) -> None:
         super().__init__(message)
         self.message = message
-        self.advice = hint_steps(hint)
+        self.advice = with_safe_end(hint_steps(hint))
 
     @property
     def hint(self) -> str:

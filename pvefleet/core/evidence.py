@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from pvefleet.core.bmc import PowerReading
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Finding
+from pvefleet.core.stored_names import NOT_STORED
 
 WORKSTATION = "workstation"
 """The name of the vantage point on which pvefleet runs. All other vantage points have the name of a node."""
@@ -180,6 +181,7 @@ class EvidenceReport:
         looks: all probes and their results.
         power: the readings of the node's BMC.
         findings: the findings of the proof.
+        stated_reason: how the operator knows that the node is off; empty without a valid statement.
     """
 
     cluster: str
@@ -189,6 +191,7 @@ class EvidenceReport:
     looks: tuple[ProbeResult, ...]
     power: tuple[PowerReading, ...]
     findings: tuple[Finding, ...]
+    stated_reason: str = field(default="", metadata=NOT_STORED)
 
     @property
     def exit_code(self) -> ExitCode:

@@ -14,7 +14,7 @@ from pvefleet.cluster.advice.prerequisites import with_prerequisite
 from pvefleet.cluster.runs.report import PlannedStep, PlanReport
 from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
-from pvefleet.core.advice import Fix, next_steps, suggest
+from pvefleet.core.advice import Fix, next_steps, suggest, with_safe_end
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -265,10 +265,10 @@ def _pending_consequences(lane: Lane, facts: ClusterFacts) -> Sequence[Step]:
 def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> PlanReport:
     """Return the plan with the start of the fix for its first blocker, or else with the *hint* of its refusal."""
     # A risk that could be accepted comes last.
-    advice = next_steps(min(blockers, key=lambda finding: finding.acceptable).advice) if blockers else hint
+    first = min(blockers, key=lambda finding: finding.acceptable, default=None)
+    advice = next_steps(first.advice, first.code) if first else with_safe_end(hint)
     step = advice[-1] if advice else None
-    # A script that runs the next command must not accept a risk by doing so.
-    if step is None or not step.command or "--accept" in step.arguments:
+    if step is None or not step.command:
         return replace(report, advice=advice)
     return replace(report, advice=advice, next_command=f"on {step.node}: {step.command}" if step.node else step.command)
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.runs.report import TakenRisk
-from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark, run_next, suggest
+from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark, run_next, suggest, without_acceptance
 from pvefleet.core.program import PROGRAM, with_program_name
 from pvefleet.engine import unreplicated_data
 from pvefleet.engine.outcome import Outcome
@@ -91,6 +91,8 @@ def run_advice(
     else:
         default = outcome.resume_command if can_repeat else _default_command(procedure, outcome)
         command = next((step.command for step in steps if step.is_suggestion), default)
+    # The command's own refusal shows the risk, which the steps above say how to accept.
+    command = without_acceptance(command)
     steps = (*causes, *leftovers, *steps, *run_next(command))
     explained = [step for step in steps if not step.is_suggestion]
     commands = {step.command for step in explained}

@@ -23,6 +23,7 @@ from pvefleet.core.evidence import (
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Finding
 from pvefleet.core.node_name import same_host
+from pvefleet.core.statements import HOW_VERIFIED, off_option
 from pvefleet.findings.evidence import EVIDENCE_TOO_WEAK, NOT_CONFIRMED_UNRESPONSIVE, OFF_BUT_ALIVE, SIGN_OF_LIFE
 
 WATCHDOG_SECONDS = 180.0
@@ -32,12 +33,13 @@ MIN_BMC_INTERVAL = 2.0
 """Two BMC readings count as separate only if they are at least this many seconds apart."""
 
 MIN_VANTAGE_POINTS = 2
+_CHECK_WITH_STATEMENT = f"pvefleet node.evidence {{subject}} --confirm '{{subject}} is off' --reason '{HOW_VERIFIED}'"
 _WITHOUT_BMC = (
     manual_step("Verify on site that {subject} is powered off"),
-    manual_step("Then add --off {subject}='how you verified it' to the command that requires this"),
+    manual_step("Then add " + off_option("{subject}") + " to the command that requires this"),
     pvefleet_step(
         "",
-        "pvefleet node.evidence {subject} --confirm '{subject} is off' --reason 'how you verified it'",
+        _CHECK_WITH_STATEMENT,
         condition="To check the evidence with your statement",
     ),
 )
@@ -47,9 +49,7 @@ _BMC_SILENT = (
     manual_step(
         "Verify on site that {subject} is powered off, and set evidence = 'E3' in the cluster's policy in hosts.toml"
     ),
-    pvefleet_step(
-        "Then state it", "pvefleet node.evidence {subject} --confirm '{subject} is off' --reason 'how you verified it'"
-    ),
+    pvefleet_step("Then state it", _CHECK_WITH_STATEMENT),
 )
 """The fix for insufficient evidence if a BMC is required but has not reported "off"."""
 _POWER_OFF_ON_SITE = (

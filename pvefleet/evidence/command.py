@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.evidence import Evidence, EvidenceReport, OperatorStatement
+from pvefleet.core.evidence import Evidence, EvidenceReport, OperatorStatement, off_statement
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import NodeEntry, node_key
 from pvefleet.core.node_name import unknown_node_hint
@@ -31,7 +31,10 @@ def node_evidence(fleet: Fleet, *, confirm: str, reason: str) -> EvidenceReport:
     found = gather_evidence(fleet, [entry.name], statements_by_node=statements)[entry.name]
     proof = evaluate_evidence(found, required_level(fleet, entry))
     taken = fleet.environment.timestamp()
-    return EvidenceReport(fleet.cluster, taken, proof, found.vantages, found.probes, found.power, proof.findings)
+    stated = reason.strip() if confirm == off_statement(entry.name) else ""
+    return EvidenceReport(
+        fleet.cluster, taken, proof, found.vantages, found.probes, found.power, proof.findings, stated
+    )
 
 
 def required_level(fleet: Fleet, entry: NodeEntry) -> Level:

@@ -25,6 +25,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import accept_option
 from pvefleet.engine.journal import run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.evidence.run_effects import RunEffect, effect_of
@@ -72,7 +73,7 @@ def _unknown_run_findings(entry: NodeEntry, known: KnownRuns) -> Iterator[Findin
     unknown = {run for run, effect in effects.items() if effect.is_unknown}
     unknown |= {run for run in known.unparsable if effects.get(run) != RunEffect()}
     if unknown:
-        accept = f"{PROGRAM} node.power {{subject}} on --accept OUT-W-0002:{{subject}}='why'"
+        accept = f"{PROGRAM} node.power {{subject}} on " + accept_option("OUT-W-0002:{subject}")
         yield SOURCE_UNREAD.finding(
             entry.name,
             f"a run journal could not be read: the run may have removed {entry.name} or forced quorum without it",
@@ -268,7 +269,9 @@ def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Findi
             fix=(
                 *keep,
                 pvefleet_step(
-                    "", "pvefleet node.power {node} on --accept FOV-W-0020:{subject}='why'", condition="To discard it"
+                    "",
+                    "pvefleet node.power {node} on " + accept_option("FOV-W-0020:{subject}"),
+                    condition="To discard it",
                 ),
             ),
             job=job.id,
@@ -283,7 +286,7 @@ def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Findi
                 pvefleet_step("Find out why {subject} could not be read", "pvefleet cluster.nodes"),
                 pvefleet_step(
                     "",
-                    "pvefleet node.power {node} on --accept FOV-W-0024:{subject}='why'",
+                    "pvefleet node.power {node} on " + accept_option("FOV-W-0024:{subject}"),
                     condition="To continue without this check",
                 ),
             ),

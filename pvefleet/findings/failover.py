@@ -1,7 +1,13 @@
 """Findings about failing over the guests of a node that is down."""
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.statements import accept_option
 from pvefleet.findings.kind import Kind
+
+
+def _failover_accepting(code: str) -> str:
+    return "pvefleet guest.failover {lost} " + accept_option(f"{code}:{{subject}}")
+
 
 FAILED_NODE_STILL_RUNNING = Kind(
     "FOV-E-0001",
@@ -47,7 +53,7 @@ DATA_LOSS_EXCEEDS_RPO = Kind(
     manual_step("repeat your command with --died TIME", condition="If you know when the node was powered off"),
     pvefleet_step(
         "",
-        "pvefleet guest.failover {lost} --accept FOV-W-0010:{subject}='why'",
+        _failover_accepting("FOV-W-0010"),
         condition="To accept the data loss instead",
     ),
     acceptable=True,
@@ -59,9 +65,7 @@ REPLICA_MODIFIED = Kind(
     "The guest was started from this replica, or its files were changed. The failover rolls the disks back to the "
     "replication snapshot, which discards these changes.",
     manual_step("Inspect the replica's volumes first"),
-    pvefleet_step(
-        "", "pvefleet guest.failover {lost} --accept FOV-W-0011:{subject}='why'", condition="To discard the changes"
-    ),
+    pvefleet_step("", _failover_accepting("FOV-W-0011"), condition="To discard the changes"),
     acceptable=True,
 )
 
@@ -73,7 +77,7 @@ NO_CAPACITY_FOR_GUEST = Kind(
     manual_step("Shut down less important guests, or select fewer guests with --guests"),
     pvefleet_step(
         "",
-        "pvefleet guest.failover {lost} --accept FOV-W-0012:{subject}='why'",
+        _failover_accepting("FOV-W-0012"),
         condition="To fail over the guest anyway",
     ),
     acceptable=True,
@@ -85,7 +89,7 @@ DEVICE_OF_FAILED_NODE = Kind(
     "The guest cannot start on another node with its current configuration.",
     pvefleet_step(
         "Move the guest without starting it, and then edit its configuration",
-        "pvefleet guest.failover {lost} --accept FOV-W-0013:{subject}='why'",
+        _failover_accepting("FOV-W-0013"),
     ),
     acceptable=True,
 )
@@ -98,7 +102,7 @@ HA_NOT_RECOVERING = Kind(
     pvefleet_step("Check why HA does not act", "pvefleet ha.status"),
     pvefleet_step(
         "set the HA resource to ignored and fail over the guest without HA",
-        "pvefleet guest.failover {lost} --accept FOV-W-0014:{subject}='why'",
+        _failover_accepting("FOV-W-0014"),
         condition="Alternatively",
     ),
     acceptable=True,
@@ -127,7 +131,7 @@ UNREPLICATED_DATA = Kind(
     "The guest ran on this node until the node failed. The next replication to the node, including the one that "
     "starts a migration, overwrites the old disks and their unreplicated data. HA starts such a migration by itself "
     "for a failback, for load balancing, or to empty a node in maintenance mode, even if the job is disabled.",
-    manual_step("add --accept FOV-W-0020:{subject}='why'", condition="To discard the data"),
+    accept_step("FOV-W-0020:{subject}", condition="To discard the data"),
     pvefleet_step(
         "rename the old disks first",
         "pvefleet guest.salvage --node {node} --guests {subject}",
@@ -147,9 +151,7 @@ REPLICA_DATED_AFTER_FAILURE = Kind(
         "If the target's clock is correct, the replica is no newer than the last login from {lost}, and may be older"
     ),
     native_step("Look up that login on the target", "journalctl -u ssh", node=""),
-    pvefleet_step(
-        "", "pvefleet guest.failover {lost} --accept FOV-W-0021:{subject}='why'", condition="To accept the data loss"
-    ),
+    pvefleet_step("", _failover_accepting("FOV-W-0021"), condition="To accept the data loss"),
     acceptable=True,
 )
 
@@ -158,13 +160,9 @@ NO_CAPACITY_AT_NEWEST_REPLICA = Kind(
     "the node with a guest's newest replica has no capacity",
     "Another node has capacity, but its replica is much older. All data written between the two replicas would be "
     "lost.",
-    manual_step(
-        "Free up capacity on the node with the newest replica, or use that node anyway with --to NODE --accept "
-        "FOV-W-0012:{subject}='why'"
-    ),
-    pvefleet_step(
-        "", "pvefleet guest.failover {lost} --accept FOV-W-0022:{subject}='why'", condition="To use the older replica"
-    ),
+    manual_step("Free up capacity on the node with the newest replica"),
+    accept_step("FOV-W-0012:{subject}", condition="To use that node anyway with --to NODE"),
+    pvefleet_step("", _failover_accepting("FOV-W-0022"), condition="To use the older replica"),
     acceptable=True,
 )
 
@@ -189,7 +187,7 @@ MEMBER_UNREACHABLE = Kind(
     native_step("List the VMs at the console, on {subject}", "qm list", node="{subject}"),
     pvefleet_step(
         "",
-        "pvefleet guest.failover {lost} --accept FOV-W-0024:{subject}='why'",
+        _failover_accepting("FOV-W-0024"),
         condition="To continue without the node",
     ),
     acceptable=True,
@@ -203,7 +201,7 @@ DISK_TIMES_DIFFER = Kind(
     manual_step("Check which data is on each disk"),
     pvefleet_step(
         "",
-        "pvefleet guest.failover {lost} --accept FOV-W-0025:{subject}='why'",
+        _failover_accepting("FOV-W-0025"),
         condition="If the disks are independent of each other",
     ),
     acceptable=True,
@@ -215,9 +213,8 @@ TARGET_NOT_VERIFIED = Kind(
     "A query on the node timed out, failed or is missing from the recording, so the guest's requirements could not be "
     "checked on that node. This does not mean that the guest cannot move. If the node's ZFS replicas could not be "
     "read, the node may hold a newer replica than the one in the plan.",
-    manual_step(
-        "Run the command again, or add --accept FOV-W-0026:{subject}='why' to move the guests without the check"
-    ),
+    manual_step("Run the command again"),
+    accept_step("FOV-W-0026:{subject}", condition="To move the guests without the check"),
     pvefleet_step("", "pvefleet cluster.check", condition="To find out why the query fails"),
     acceptable=True,
 )
@@ -239,7 +236,7 @@ FILE_MISSING_ON_TARGET = Kind(
     manual_step("Put the file on the target and run the command again"),
     pvefleet_step(
         "",
-        "pvefleet guest.failover {lost} --accept FOV-W-0028:{subject}='why'",
+        _failover_accepting("FOV-W-0028"),
         condition="To move the guest and leave it stopped",
     ),
     acceptable=True,
@@ -252,7 +249,7 @@ KEY_NOT_LOADED = Kind(
     manual_step("Load the key on the target with zfs load-key -a, and run the command again"),
     pvefleet_step(
         "",
-        "pvefleet guest.failover {lost} --accept FOV-W-0029:{subject}='why'",
+        _failover_accepting("FOV-W-0029"),
         condition="To move the guest and leave it stopped",
     ),
     acceptable=True,
@@ -264,9 +261,7 @@ REPLICA_IN_UNAVAILABLE_POOL = Kind(
     "The guest is also replicated to a node whose pool is suspended or not imported. The age of that replica is "
     "unknown.",
     manual_step("Make the pool available, and run the command again"),
-    pvefleet_step(
-        "", "pvefleet guest.failover {lost} --accept FOV-W-0030:{subject}='why'", condition="To use the other replica"
-    ),
+    pvefleet_step("", _failover_accepting("FOV-W-0030"), condition="To use the other replica"),
     acceptable=True,
 )
 
@@ -279,7 +274,7 @@ REPLICA_OF_UNKNOWN_GUEST = Kind(
     manual_step("restore the guest from a backup, or repair its node", condition="If it did not"),
     pvefleet_step(
         "",
-        "pvefleet guest.failover {lost} --accept FOV-W-0031:{subject}='why'",
+        _failover_accepting("FOV-W-0031"),
         condition="If the replica belongs to this guest",
     ),
     acceptable=True,

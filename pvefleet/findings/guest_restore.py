@@ -1,6 +1,6 @@
 """Findings about restoring guests from backups."""
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.findings.kind import Kind
 
 ORIGINAL_MAY_RUN = Kind(
@@ -95,7 +95,7 @@ BACKUP_OF_OTHER_GUEST = Kind(
     "From Proxmox VE 9.3, the guest's uid is compared too. A deleted guest has no configuration to compare, so a "
     "reused VMID is then detected only if an earlier backup differs.",
     manual_step("Choose another backup with --before or --archive"),
-    manual_step("add --accept GRS-W-0010:{subject}=REASON", condition="If it is the right backup"),
+    accept_step("GRS-W-0010:{subject}", condition="If it is the right backup"),
     pvefleet_step("List the backups", "pvefleet guest.backups {subject}"),
     acceptable=True,
     per_subject=True,
@@ -107,7 +107,7 @@ TARGET_STORAGE_FULL = Kind(
     "The old disks are kept, so the restored disks need additional space. Thick storage needs their full size, and "
     "thin storage at least the size of the data, if that is known. A full thin pool also stops the other guests on it.",
     manual_step("Free some space, or choose another storage with --storage"),
-    manual_step("add --accept GRS-W-0011:{subject}=REASON", condition="If the data will fit"),
+    accept_step("GRS-W-0011:{subject}", condition="If the data will fit"),
     native_step("Check the usage on {node}", "pvesm status", node="{node}"),
     acceptable=True,
 )

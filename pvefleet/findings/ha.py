@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.findings.kind import Kind
 
 NO_CRM_MASTER = Kind(
@@ -427,9 +427,8 @@ RULE_MOVES_GUEST_TO_UNFIT_NODE = Kind(
     "HA would move a guest to a node where it cannot migrate or start",
     "HA does not check disks, devices, bridges or files before it moves a guest, and it retries a failed migration "
     "without limit. HA shuts a container down before each attempt, so the container stays down or keeps restarting.",
-    manual_step(
-        "Remove the obstacle, choose other nodes, or add --accept HAV-W-0042:{subject}=REASON to make the change anyway"
-    ),
+    manual_step("Remove the obstacle, or choose other nodes"),
+    accept_step("HAV-W-0042:{subject}", condition="To make the change anyway"),
     pvefleet_step("List the current rules", "pvefleet ha.rules"),
     acceptable=True,
 )

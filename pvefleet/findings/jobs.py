@@ -1,6 +1,6 @@
 """Findings about changes to replication jobs: blockers, and risks that an operator may accept."""
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step
+from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step
 from pvefleet.findings.kind import Kind
 
 NOTHING_TO_REPLICATE = Kind(
@@ -53,8 +53,10 @@ REPLICATION_OVERWRITES_DATA = Kind(
     "causes. First, the search is incomplete if the replica is too large, unmounted or locked. If the job is enabled, "
     "a failover then uses the replica as it is, with a note. Second, the guest may have run on the target if the job "
     "is disabled, or has never succeeded from the guest's current node.",
-    manual_step("add --accept JOB-E-0005:{subject}='why'", condition="To discard the data"),
-    pvefleet_step("first salvage it", "pvefleet guest.salvage --node {node} --guests {guest}", condition="To keep it"),
+    accept_step("JOB-E-0005:{subject}", condition="To discard the data"),
+    pvefleet_step(
+        "first salvage it", "pvefleet guest.salvage --node {node} --guests {guest}", condition="To keep the data"
+    ),
     acceptable=True,
     per_subject=True,
 )
@@ -64,7 +66,8 @@ REPLICATION_CHECKS_INCOMPLETE = Kind(
     "replication pre-checks could not be completed",
     "The guest's configuration or a node's ZFS pools could not be read. It is unknown whether the target has the "
     "storage and enough space, and whether data on the target would be overwritten.",
-    manual_step("Make the node readable first, or add --accept JOB-W-0006:{subject}='why'"),
+    manual_step("Make the node readable first"),
+    accept_step("JOB-W-0006:{subject}", condition="To continue without the checks"),
     pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
     acceptable=True,
 )

@@ -1,6 +1,7 @@
 """The pre-checks of ``node.restore``."""
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
+from pvefleet.core.statements import off_option
 from pvefleet.findings.kind import Kind
 
 NOT_FRESH = Kind(
@@ -25,7 +26,7 @@ MEMBER_UNACCOUNTED = Kind(
     "another node may have a newer /etc/pve",
     "When nodes meet, they all adopt the database with the highest version. /etc/pve is therefore taken from a backup, "
     "or from nodes without quorum, only if every other node is a fresh installation or is known to be off.",
-    manual_step("add --off {subject}='how you verified it'", condition="If {subject} is powered off"),
+    manual_step("add " + off_option("{subject}"), condition="If {subject} is powered off"),
     pvefleet_step(
         "trust its new host key", "pvefleet cluster.trust {subject} --reinstalled", condition="If it was reinstalled"
     ),
@@ -37,7 +38,7 @@ OLD_SERVER_NOT_OFF = Kind(
     "No MAC address shows that the new installation runs on the old hardware. The old server may only be isolated, and "
     "may still run its guests.",
     manual_step("Power the old server off and keep it off"),
-    manual_step("Then add --off {subject}='how you verified it'"),
+    manual_step("Then add " + off_option("{subject}")),
     pvefleet_step("Check that the other nodes do not see it", "pvefleet cluster.nodes"),
 )
 

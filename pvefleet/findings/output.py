@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step
+from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step
 from pvefleet.findings.kind import Kind
 
 OUTPUT_UNPARSABLE = Kind(
@@ -42,7 +42,8 @@ REQUIRED_SOURCE_UNREAD = Kind(
     "OUT-W-0004",
     "data that the plan depends on could not be read in time",
     "A command or file read timed out. Without its result, the plan may lack steps or contain wrong ones.",
-    manual_step("Run the command again, or add --accept OUT-W-0004=REASON to continue without the data"),
+    manual_step("Run the command again"),
+    accept_step("OUT-W-0004", condition="To continue without the data"),
     pvefleet_step("Find the cause of the timeout", "pvefleet cluster.check"),
     acceptable=True,
 )

@@ -1,6 +1,6 @@
 """Findings about restore tests (``guest.restore --test``) and their test guests."""
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.findings.kind import Kind
 
 LAST_RESTORE_TEST_FAILED = Kind(
@@ -42,7 +42,7 @@ TEST_MAY_FILL_STORAGE = Kind(
     "The full size of the guest's disks would leave less than 5% of the storage free. On thin storage the data may "
     "still fit, but if it does not, the production guests on that storage stop.",
     manual_step("Choose another storage with --storage"),
-    manual_step("add --accept GRT-W-0004:{subject}=REASON", condition="If the data will fit"),
+    accept_step("GRT-W-0004:{subject}", condition="If the data will fit"),
     native_step("Check the usage on {node}", "pvesm status", node="{node}"),
     acceptable=True,
 )

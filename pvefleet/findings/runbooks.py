@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, pvefleet_step
+from pvefleet.core.advice import accept_step, manual_step, pvefleet_step
 from pvefleet.findings.kind import Kind
 
 RUNBOOK_SOURCE_UNREAD = Kind(
@@ -10,7 +10,8 @@ RUNBOOK_SOURCE_UNREAD = Kind(
     "a source that the runbook uses could not be read",
     "Some steps or commands of the runbook depend on this source and may be missing or wrong. If you accept the "
     "finding, the runbook assumes that the target of every replication job has a replica.",
-    manual_step("Try again, or add --accept RBK-W-0001=REASON to continue without the source"),
+    manual_step("Try again"),
+    accept_step("RBK-W-0001", condition="To continue without the source"),
     pvefleet_step("", "pvefleet cluster.check", condition="To see why the source failed"),
     acceptable=True,
 )

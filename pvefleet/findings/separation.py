@@ -1,6 +1,7 @@
 """Findings about resetting a node to a standalone node."""
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.statements import off_option
 from pvefleet.findings.kind import Kind
 
 STILL_A_MEMBER = Kind(
@@ -15,7 +16,7 @@ STILL_A_MEMBER = Kind(
     manual_step(
         "migrate its guests, shut down {subject}, and check yourself that it is powered off", condition="Otherwise"
     ),
-    pvefleet_step("Then remove the node", "pvefleet cluster.remove {subject} --dead --off {subject}='how you checked'"),
+    pvefleet_step("Then remove the node", "pvefleet cluster.remove {subject} --dead " + off_option("{subject}")),
 )
 
 NODE_UNREAD = Kind(

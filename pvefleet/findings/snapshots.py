@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.findings.kind import Kind
 
 TEMPLATES_SKIPPED = Kind(
@@ -45,7 +45,7 @@ SNAPSHOT_NEEDS_FORCE = Kind(
     "incomplete snapshot can only be deleted by force",
     "The snapshot may exist on all, some or none of the guest's disks. Proxmox VE deletes it only with --force 1, "
     "and then does not check whether it remains on the disks.",
-    manual_step("add --accept SNT-W-0006:{subject}='why'", condition="To force the deletion"),
+    accept_step("SNT-W-0006:{subject}", condition="To force the deletion"),
     pvefleet_step("Afterwards, check for leftovers on the disks", "pvefleet snapshot.orphans"),
     acceptable=True,
 )
@@ -55,7 +55,7 @@ DISKS_LACK_SNAPSHOT = Kind(
     "snapshot is in the guest's configuration but missing on a disk",
     "One cause is a failover to a replica that is older than the snapshot. A normal deletion fails on these "
     "disks and leaves the guest locked; a deletion with --force 1 succeeds.",
-    manual_step("add --accept SNT-W-0007:{subject}='why'", condition="To force the deletion"),
+    accept_step("SNT-W-0007:{subject}", condition="To force the deletion"),
     pvefleet_step("Compare the disks with the configuration", "pvefleet snapshot.orphans"),
     acceptable=True,
 )
@@ -108,7 +108,7 @@ ROLLBACK_INTERRUPTED = Kind(
     "Some of the guest's disks may have been rolled back and others not, so the disks may be inconsistent with each "
     "other.",
     manual_step("Repeat the rollback with snapshot.rollback, which also removes the lock"),
-    manual_step("add --accept SNT-W-0013='why'", condition="To remove only the lock"),
+    accept_step("SNT-W-0013", condition="To remove only the lock"),
     pvefleet_step("List the snapshots of guest {subject}", "pvefleet snapshot.list --guests {subject}"),
     acceptable=True,
 )
@@ -140,11 +140,11 @@ ROLLBACK_DELETES_SNAPSHOTS = Kind(
     "rollback deletes newer snapshots",
     "ZFS and snapshot volume chains can only roll back to the most recent snapshot of a disk. Newer snapshots are "
     "deleted first and cannot be recovered.",
-    manual_step("add --accept SNT-W-0016:{subject}='why'", condition="To delete them"),
+    accept_step("SNT-W-0016:{subject}", condition="To delete them"),
     pvefleet_step(
         "roll back to the most recent snapshot",
         "pvefleet snapshot.rollback {subject} {snapshot}",
-        condition="Alternatively",
+        condition="To keep the newer snapshots",
     ),
     acceptable=True,
 )
@@ -190,7 +190,8 @@ STORAGE_NEARLY_FULL = Kind(
     "SNT-W-0021",
     "storage is nearly full",
     "A snapshot retains all data that is overwritten later. A full pool stops every guest on it.",
-    manual_step("Add --accept SNT-W-0021:{subject}='why', or free up space"),
+    manual_step("Free up space"),
+    accept_step("SNT-W-0021:{subject}", condition="To take the snapshot anyway"),
     pvefleet_step("List old snapshots that could be deleted", "pvefleet snapshot.prune @all --keep-last 7"),
     acceptable=True,
 )
@@ -208,8 +209,9 @@ SAVED_RAM_BREAKS_REPLICATION = Kind(
     "saving RAM would break the VM's replication",
     "The saved RAM is a separate volume that must be replicated too. It would be placed on a storage that does not "
     "support replication, so all later runs of the VM's replication jobs would fail.",
+    accept_step("SNT-W-0023:{subject}", condition="To let replication fail"),
     native_step(
-        "Add --accept SNT-W-0023:{subject}='why', omit --ram, or select a ZFS storage for the RAM on {node}",
+        "Omit --ram, or select a ZFS storage for the RAM on {node}",
         "qm set {subject} --vmstatestorage {storage}",
         node="{node}",
     ),
@@ -230,9 +232,8 @@ FREE_SPACE_UNKNOWN = Kind(
     "free space of a storage is unknown",
     "On one node, pvesm status did not respond or reported the storage as inactive. A single unresponsive storage "
     "blocks the report for all of them. A new snapshot could fill the storage.",
-    native_step(
-        "Add --accept SNT-W-0025:{subject}='why', or check the storages on {node}", "pvesm status", node="{node}"
-    ),
+    accept_step("SNT-W-0025:{subject}", condition="To take the snapshot anyway"),
+    native_step("Check the storages on {node}", "pvesm status", node="{node}"),
     acceptable=True,
 )
 
@@ -240,8 +241,8 @@ SNAPSHOT_NAME_TAKEN = Kind(
     "SNT-W-0026",
     "snapshot name is already in use",
     "These guests keep their existing snapshot, taken at the time shown, and get no new one.",
-    manual_step(
-        "add --accept SNT-W-0026:{subject}='why'",
+    accept_step(
+        "SNT-W-0026:{subject}",
         condition="To keep the existing snapshots, for example when you repeat a partly failed command",
     ),
     pvefleet_step(
@@ -366,7 +367,7 @@ REPLICA_SNAPSHOT_IN_USE = Kind(
     "snapshot has a ZFS hold or clone on a replica",
     "Replication deletes the snapshot on the replica too. If it cannot, ZFS renames the snapshot to recv-PID-N, and "
     "every run of the job fails until the hold or clone is removed.",
-    manual_step("add --accept SNT-W-0037:{subject}='why'", condition="To let replication fail"),
+    accept_step("SNT-W-0037:{subject}", condition="To let replication fail"),
     manual_step("Keep the snapshot if a backup tool needs the hold, or if the clone's data is needed"),
     native_step("remove each listed hold and clone on {node}", "zfs {arguments}", node="{node}", condition="Otherwise"),
     acceptable=True,
@@ -377,9 +378,9 @@ DELETION_BLOCKERS_UNKNOWN = Kind(
     "unknown whether snapshots can be deleted",
     "The ZFS snapshots or their holds and clones could not be read, or the pool is unavailable. A deletion could fail "
     "midway, or remove the last snapshot that all disks have.",
+    accept_step("SNT-W-0038:{subject}", condition="To continue without the check"),
     native_step(
-        "Add --accept SNT-W-0038:{subject}='why', exclude the guests with -@node-{subject} in the selector, or check "
-        "the ZFS pools on {subject}",
+        "Exclude the guests with -@node-{subject} in the selector, or check the ZFS pools on {subject}",
         "zpool status",
         node="{subject}",
     ),

@@ -1,6 +1,7 @@
 """Findings about guests that exist at two sites: a cluster and its standby."""
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.statements import off_option
 from pvefleet.findings.kind import Kind
 
 SITE_UNKNOWN = Kind(
@@ -48,7 +49,7 @@ COUNTERPART_MAY_RUN = Kind(
     "addresses, and each would get writes that the other lacks.",
     remark("A restore with --start none needs no such evidence"),
     manual_step(
-        "power off its remaining nodes, and add --off @{subject}='how you know'", condition="If {subject} has no quorum"
+        "power off its remaining nodes, and add " + off_option("@{subject}"), condition="If {subject} has no quorum"
     ),
     pvefleet_step(
         "shut down and hold the guests on {subject}",
@@ -75,7 +76,7 @@ COUNTERPART_IS_NEWER = Kind(
     "the other site has newer data of the guests",
     "The guests ran at the other site after the backup was taken. That data stays on their disks there, but the "
     "guests would run here without it.",
-    manual_step("add --accept SBY-W-0010=REASON", condition="If that data is damaged or not needed"),
+    accept_step("SBY-W-0010", condition="If that data is damaged or not needed"),
     manual_step(
         "back up the guests on {subject} with vzdump, copy or sync the backups to this cluster, and restore them with "
         "--from {subject}",

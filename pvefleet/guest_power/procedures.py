@@ -8,11 +8,12 @@ from typing import Any, ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.report import GuestState
-from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
+from pvefleet.core.advice import NextStep, native_step, next_steps, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named, selector_for
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import accept_option
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
@@ -135,9 +136,10 @@ class ChangePower(Procedure[Premise]):
         """Return why no guest is changed: a refusal, or that the goal already holds."""
         verb = self.action.verb
         if finding := next(obstacle_findings(facts, assessment.blocked, self.action), None):
-            accept = f"; to accept the risk, add --accept {finding.code}=REASON"
+            accept = f"; to accept the risk, add {accept_option(finding.code)}"
             return Refused(
                 f"blocked by {finding.code}{accept if finding.acceptable else ''}",
+                hint=next_steps(finding.advice, finding.code),
             )
         if not guest_inventory(facts).known:
             return Refused("no node returned the guest list", hint=suggest(f"{PROGRAM} cluster.status"))

@@ -14,6 +14,7 @@ from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefle
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import off_option
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
@@ -63,7 +64,7 @@ _FIX_BY_HAND = (
 )
 _STATE_OFF = (
     manual_step("Verify on site that {node} is powered off"),
-    pvefleet_step("Then remove the lock", "pvefleet guest.unlock {subject} --off {node}='how you verified it'"),
+    pvefleet_step("Then remove the lock", "pvefleet guest.unlock {subject} " + off_option("{node}")),
 )
 _CHECK_IF_DOWN = (
     manual_step("Restore access to {node}"),

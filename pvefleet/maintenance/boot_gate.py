@@ -11,6 +11,7 @@ from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import accept_option
 from pvefleet.diagnosis.boot_check import checks
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Step
@@ -49,7 +50,7 @@ def has_no_known_boot_failure(facts: ClusterFacts, *, node: str, accepted: Seque
     }
     if not blocking:
         return MET
-    options = " ".join(f"--accept {key}=REASON" for key in blocking)
+    options = " ".join(map(accept_option, blocking))
     why = (
         f"{'; '.join(finding.message for finding in blocking.values())}. "
         f"Apply the fixes that {PROGRAM} node.check-boot {node} shows and resume the run, "

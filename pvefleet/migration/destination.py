@@ -21,6 +21,7 @@ from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import accept_option
 from pvefleet.core.stored_names import stored_as
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
@@ -365,7 +366,7 @@ def _replica_risk_finding(risk: Risk, vmid: int, node: str) -> Finding:
     """Return the finding for a risk that a failover shares. Its last step accepts the risk for a switchover."""
     kind = kind_by_code(risk.code)
     *checks, accept = kind.fix
-    command = f"{PROGRAM} guest.switchover --guests {vmid} --to {node} --accept {risk.code}:{vmid}='why'"
+    command = f"{PROGRAM} guest.switchover --guests {vmid} --to {node} " + accept_option(f"{risk.code}:{vmid}")
     fix = (*checks, pvefleet_step("", command, condition=accept.condition))
     return kind.finding(str(vmid), f"cannot recover guest {vmid}: {risk.why}", fix=fix)
 

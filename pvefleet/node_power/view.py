@@ -76,9 +76,9 @@ def print_power(report: PowerReport, console: Console) -> None:
         line("Note", report.note)
     for risk in report.accepted:
         line("Accepted", f"{risk.code}:{risk.subject}: {risk.reason}")
+    print_findings(report.findings, console, if_none="")
     if report.confirmation and not refused:
         line("Confirm", f"type {report.confirmation!r}")
-    print_findings(report.findings, console, if_none="")
     if impact:
         console.print()
         print_impact(impact, console)

@@ -13,7 +13,7 @@ from rich.table import Table
 from rich.text import Text
 from rich.theme import Theme
 
-from pvefleet.core.advice import Fix, Hint, fix_parts, fix_text, hint_steps, hint_text
+from pvefleet.core.advice import Fix, Hint, fix_parts, fix_text, hint_steps, hint_text, with_safe_end
 from pvefleet.views.output import PARENT_CLUSTER
 from pvefleet.views.untrusted_text import sanitized
 from pvefleet.views.wrapping import wrap_prose
@@ -165,7 +165,17 @@ def print_advice(lead: str, hint: Hint, console: Console, *, style: str = "hint"
 
 def print_next_steps(steps: Fix, console: Console) -> None:
     """Print the ``next:`` line, if there are *steps*. Within a runbook, which prints its own, they are a hint."""
-    print_steps("next: " if PARENT_CLUSTER.get() is None else "hint: ", steps, console)
+    _print_ending(steps, console, hint_lead="hint: ", is_hint=False)
+
+
+def _print_ending(steps: Fix, console: Console, *, hint_lead: str, is_hint: bool) -> None:
+    """Print the last lines of a screen. Steps that accept a risk are a hint, and a safe ``next:`` line follows them."""
+    steps = with_safe_end(steps)
+    accepting = [number for number, step in enumerate(steps, 1) if step.accepted_codes]
+    hint_count = max(accepting, default=len(steps) if is_hint else 0)
+    if hint_count:
+        print_advice(hint_lead, steps[:hint_count], console, own_line=True)
+    print_steps("next: " if PARENT_CLUSTER.get() is None else "hint: ", steps[hint_count:], console)
 
 
 def print_message(lead: str, style: str, text: Text, console: Console) -> None:
@@ -180,5 +190,4 @@ def print_error(message: str, hint: Hint = ()) -> None:
     """Print an error message and a hint to standard error. The label is red on a terminal."""
     target = console(sys.stderr)
     print_message("error: ", "bad", Text(sanitized(message)), target)
-    if hint:
-        print_advice("  hint: ", sanitized(hint), target, own_line=True)
+    _print_ending(sanitized(hint_steps(hint)), target, hint_lead="  hint: ", is_hint=True)

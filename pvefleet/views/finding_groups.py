@@ -29,11 +29,11 @@ _NUMBER = re.compile(r"\d+(?:\.\d+)?")
 
 @dataclass(frozen=True, slots=True)
 class FindingGroup:
-    """A group of findings: the merged finding, the names of its subjects, and the number of findings in the group."""
+    """A group of findings: the merged finding, the names of its subjects, and the findings that it stands for."""
 
     finding: Finding
     names: str
-    number: int
+    members: tuple[Finding, ...]
 
 
 def _(text: str) -> str:
@@ -47,6 +47,7 @@ def group_findings(
     """Return the findings in their order, with each group of similar findings merged at the place of its first.
 
     Findings are similar if they have the same code, and their messages differ only in the subject and in numbers.
+    Similar findings with different fixes stay apart, unless there are too many fixes to print them all.
     Messages are compared for equality, but never taken apart: a group is headed by its subjects and its kind's name.
 
     Args:
@@ -59,7 +60,23 @@ def group_findings(
     for finding, key in zip(findings, keys, strict=True):
         many = different[finding.code] >= _MERGE_THRESHOLDS[finding.severity]
         groups.setdefault(finding.code if many else key, []).append(finding)
-    return [_merged(group, translate, max_names) for group in groups.values()]
+    return [_merged(part, translate, max_names) for group in groups.values() for part in _split_by_fix(group)]
+
+
+def _split_by_fix(group: list[Finding]) -> list[list[Finding]]:
+    """Return the parts of *group* whose fixes differ only in the subject, or all of it if there are too many parts."""
+    if len(group) == 1 or _fix_for_all(group) is not None:
+        return [group]
+    parts: dict[Fix, list[Finding]] = {}
+    for finding in group:
+        parts.setdefault(_masked_fix(finding), []).append(finding)
+    return list(parts.values()) if len(parts) < _MERGE_THRESHOLDS[group[0].severity] else [group]
+
+
+def _masked_fix(finding: Finding) -> Fix:
+    """Return the fix of *finding* with a placeholder for its subject, so that fixes can be compared."""
+    name = _name(finding)
+    return tuple(step.map(lambda text: _mask(_mask(text, finding.subject), name)) for step in finding.advice)
 
 
 def _key(finding: Finding) -> tuple[str, str]:
@@ -69,7 +86,7 @@ def _key(finding: Finding) -> tuple[str, str]:
 def _merged(group: Sequence[Finding], translate: Callable[[str], str], max_names: int) -> FindingGroup:
     first = group[0]
     if len(group) == 1:
-        return FindingGroup(first, _name(first), 1)
+        return FindingGroup(first, _name(first), (first,))
     subjects = list(dict.fromkeys(finding.subject for finding in group))
     names, title = listed(subjects, max_names), translate(kind_by_code(first.code).name)
     messages = {_masked(finding.message, finding) for finding in group}
@@ -91,8 +108,8 @@ def _merged(group: Sequence[Finding], translate: Callable[[str], str], max_names
             message=first.message, names=listed(subjects[1:], _MAX_NAMES)
         )
         evidence = [same, *evidence]
-    finding = _with_common_fix(group, translate, alike=len(set(map(_key, group))) == 1)
-    return FindingGroup(replace(finding, message=message, evidence=tuple(evidence)), names, len(group))
+    finding = _with_common_fix(group, translate)
+    return FindingGroup(replace(finding, message=message, evidence=tuple(evidence)), names, tuple(group))
 
 
 def _name(finding: Finding) -> str:
@@ -139,11 +156,11 @@ def _evidence(group: Sequence[Finding], names: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(lines))
 
 
-def _with_common_fix(group: Sequence[Finding], translate: Callable[[str], str], *, alike: bool) -> Finding:
-    """Return the first finding of *group* with a fix that accounts for the others."""
+def _fix_for_all(group: Sequence[Finding]) -> Fix | None:
+    """Return the one fix that repairs all findings of *group*, or None if each finding needs its own."""
     first = group[0]
     if all(finding.fix == first.fix for finding in group):
-        return first
+        return first.advice
     hosts = list(dict.fromkeys(shlex.quote(_name(finding)) for finding in group))
     all_hosts = f"-H {','.join(hosts[:_MAX_HOSTS])} "
 
@@ -151,10 +168,18 @@ def _with_common_fix(group: Sequence[Finding], translate: Callable[[str], str], 
         host = f"-H {shlex.quote(_name(finding))} "
         return tuple(replace(step, command=step.command.replace(host, all_hosts)) for step in finding.advice)
 
-    if len(fixes := set(map(for_all_hosts, group))) == 1:
-        return first.with_advice(fixes.pop())
+    fix = for_all_hosts(first)
+    return fix if all(for_all_hosts(finding) == fix for finding in group) else None
+
+
+def _with_common_fix(group: Sequence[Finding], translate: Callable[[str], str]) -> Finding:
+    """Return the first finding of *group* with a fix that accounts for the others."""
+    first = group[0]
+    if (fix := _fix_for_all(group)) is not None:
+        return first if fix == first.advice else first.with_advice(fix)
     others = list(dict.fromkeys(finding.subject for finding in group if finding.subject != first.subject))
-    if alike and others:
+    masked = _masked_fix(first)
+    if others and all(_masked_fix(finding) == masked for finding in group):
         rest = translate(_("Do the same for {names}.")).format(names=listed(others, _MAX_NAMES))
     else:
         rest = translate(_("This fix is for the first finding; --json shows the fix for each."))

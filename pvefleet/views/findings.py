@@ -46,11 +46,11 @@ def print_findings(findings: Sequence[Finding], console: Console, *, if_none: st
         count(by_severity[severity], translate(word)) for severity, word in _KINDS.items() if by_severity[severity]
     )
     console.print(Text(", ".join(parts), "title"))
-    for group in group_findings([_translated(group, translate) for group in findings], translate):
+    for group in group_findings([translated(group, translate) for group in findings], translate):
         _print(group.finding, console, translate)
 
 
-def _translated(finding: Finding, translate: Translate) -> Finding:
+def translated(finding: Finding, translate: Translate) -> Finding:
     """Translate a finding, as far as translations exist."""
     kind = kind_by_code(finding.code)
     finding = kind.translate_fix(finding, translate)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -74,7 +75,7 @@ def _of_cluster(report: ClusterReport) -> Headline:
     if problems:
         first = group_findings(problems, max_names=_MAX_NAMES)[0]
         prefix = "" if first.names == name else f"{first.names}: "
-        others = len(problems) - first.number
+        others = len(problems) - len(first.members)
         return Headline(
             Health(first.finding.severity.value.upper()),
             name,
@@ -107,7 +108,9 @@ def _without_problems(report: ClusterReport, name: str) -> Headline:
 def _of_evidence(report: EvidenceReport) -> Headline:
     proof = report.proof
     if proof.suffices:
-        step = f"{PROGRAM} guest.failover {proof.node} --plan"
+        # No statement is stored, so the failover needs it again.
+        off = f" --off {proof.node}={shlex.quote(report.stated_reason)}" if report.stated_reason else ""
+        step = f"{PROGRAM} guest.failover {proof.node}{off} --plan"
         return Headline(Health.OK, report.cluster, f"{proof.node} is confirmed down", next=run_next(step))
     health = Health.CRITICAL if proof.alive else Health.WARNING
     text = proof.findings[0].message if proof.findings else f"{proof.node} is not confirmed down"
@@ -120,7 +123,7 @@ def next_step(findings: Sequence[Finding]) -> Fix:
     ordered = sorted(
         (group.finding for group in group_findings(findings)), key=lambda found: found.severity is Severity.INFO
     )
-    return next(filter(None, (next_steps(finding.advice) for finding in ordered)), ())
+    return next(filter(None, (next_steps(finding.advice, finding.code) for finding in ordered)), ())
 
 
 def shortened_text(head: Headline, width: int) -> str:

@@ -27,6 +27,7 @@ from pvefleet.core.advice import run_next
 from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import count, duration, in_parentheses, listed, span
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import accept_option
 from pvefleet.findings.catalogue import kind_by_code, requires_subject_to_accept
 from pvefleet.views.console import (
     print_advice,
@@ -36,6 +37,7 @@ from pvefleet.views.console import (
     shows_all_columns,
 )
 from pvefleet.views.findings import print_findings
+from pvefleet.views.headline import next_step
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.run_advice import is_resumed_by_runbook, print_run_advice
 from pvefleet.views.wrapping import contains_command_line
@@ -109,7 +111,8 @@ def print_plan(report: PlanReport, console: Console) -> None:
     if report.confirmation and report.steps and not report.refusals and report.next_command:
         # Without a next command the prompt follows, and shows the text itself.
         print_command(report.confirmation, console, lead="confirmation text: ")
-    print_next_steps(report.advice or run_next(report.next_command), console)
+    fallback = next_step(report.blocking_findings or report.findings) if report.refusals else ()
+    print_next_steps(report.advice or run_next(report.next_command) or fallback, console)
 
 
 def _print_planned_steps(report: PlanReport, console: Console) -> None:
@@ -216,7 +219,7 @@ def accept_flags(report: PlanReport) -> str:
         f"{finding.code}:{finding.subject}" if requires_subject_to_accept(finding.code) else finding.code
         for finding in refusing
     )
-    return " ".join(f"--accept {shlex.quote(key)}=REASON" for key in dict.fromkeys(keys))
+    return " ".join(accept_option(shlex.quote(key)) for key in dict.fromkeys(keys))
 
 
 def print_moves(guests: Sequence[GuestMove], console: Console) -> None:

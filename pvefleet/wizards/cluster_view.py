@@ -8,7 +8,10 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.views.findings import print_findings
+from pvefleet.core.statements import accept_option
+from pvefleet.views.console import print_next_steps
+from pvefleet.views.findings import print_findings, translated
+from pvefleet.views.headline import next_step
 from pvefleet.views.translation import _, translator
 from pvefleet.wizards.cluster_report import NodeLinks, StageKind, Topic, WizardReport
 from pvefleet.wizards.view import has_run, print_checklist, print_stages
@@ -47,8 +50,10 @@ def print_wizard(report: WizardReport, console: Console) -> None:
     print_findings(report.findings, console, if_none=say(_("All pre-checks passed.")), translate=say)
     risks = {f"{finding.code}:{finding.subject}" for finding in report.findings if finding.acceptable}
     if report.refusals and risks.issuperset(report.refusals):
-        flags = " ".join(f"--accept {shlex.quote(key)}=REASON" for key in report.refusals)
+        flags = " ".join(accept_option(shlex.quote(key)) for key in report.refusals)
         console.print(Text.assemble((say(_("To accept the risk, add:")), "hint"), f" {flags}"), soft_wrap=True)
+        blocking = [finding for finding in report.findings if f"{finding.code}:{finding.subject}" in report.refusals]
+        print_next_steps(next_step([translated(finding, say) for finding in blocking]), console)
 
 
 def _print_links(links: Sequence[NodeLinks], node: str, heading: str, console: Console) -> None:

@@ -26,6 +26,7 @@ from typing import Any, NoReturn, Protocol
 
 from fabfile import ns
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.statements import HOW_VERIFIED, REASON
 
 MAX_COMMANDS = 10
 STATUS = ("cluster.status",)
@@ -36,6 +37,7 @@ _PROGRAMS = ("pvefleet", "fab")
 _HINTED_COMMAND = re.compile(r"(?:^|: |run )((?:pvefleet|fab) \S.*)$")
 _HINTED_CONFIRMATION = re.compile(r"--confirm ('[^']*'|\S+)")
 _ACCEPTED_CODE = re.compile(r"--accept '?([A-Z]+-[EWI]-\d+)")
+_STATEMENTS = {REASON: "checked", HOW_VERIFIED: "seen on site"}
 _REJECTED = (ExitCode.BUG, ExitCode.USAGE, ExitCode.REFUSED)
 
 
@@ -305,7 +307,7 @@ class _Follower:
             self._follow_command(hinted[1])
 
     def _filled(self, command: str) -> str:
-        for placeholder, value in {"REASON": "checked", **self.scenario.placeholders}.items():
+        for placeholder, value in {**_STATEMENTS, **self.scenario.placeholders}.items():
             command = re.sub(rf"\b{placeholder}\b", value, command)
         return command
 

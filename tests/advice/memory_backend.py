@@ -75,18 +75,29 @@ class MemoryBackend:
 
     def pvefleet(self, arguments: Sequence[str]) -> Reply:
         """Run a pvefleet command in this process."""
+        stdout, stderr = _stream(), _stream()
+        exit_code = self._run([*arguments, "--json"], stdout, stderr)
+        return Reply.parse(exit_code, _text(stdout), _text(stderr))
+
+    def screen(self, command: str) -> tuple[int, list[str]]:
+        """Run a command line as it was printed. Return its exit code, and its lines as a terminal shows them."""
+        both = _stream()
+        exit_code = self._run(shlex.split(command)[1:], both, both)
+        return exit_code, _text(both).splitlines()
+
+    def _run(self, arguments: Sequence[str], stdout: io.TextIOWrapper, stderr: io.TextIOWrapper) -> int:
         nodes = (f'[clusters.lab.nodes.{name}]\naddress = "192.0.2.{name[-1]}"\n' for name in self.model.listed)
         policy = "[clusters.lab]\n[clusters.lab.policy]\nparallel = 1\n"
         (self.directory / "hosts.toml").write_text(policy + "".join(nodes) + self.settings)
         self.wait(1.0)
         self._show_leases()
-        argv, exit_code = ["pvefleet", *arguments, "--json"], 0
-        with self._in_memory(argv), redirect_stdout(_stream()) as stdout, redirect_stderr(_stream()) as stderr:
+        argv = ["pvefleet", *arguments]
+        with self._in_memory(argv), redirect_stdout(stdout), redirect_stderr(stderr):
             try:
                 SshProgram(lambda: ns).run(argv)
             except SystemExit as ended:
-                exit_code = int(ended.code or 0)
-        return Reply.parse(exit_code, _text(stdout), _text(stderr))
+                return int(ended.code or 0)
+        return 0
 
     def fleet(self) -> Fleet:
         """Return the fleet that a report's task receives. No simulated time passes between reports that use it."""

@@ -37,7 +37,9 @@ def options_of(command: str) -> ChangeOptions:
 
 
 @pytest.mark.slow
-def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_first_command_of_each_hint_leads_from_a_refusal_to_the_change(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     stage = Stage(tmp_path / "stage", World(2))
     fleet, command = fleet_for_stage(stage, tmp_path / "state"), "fab cluster.restart-corosync pve02"
 
@@ -46,7 +48,7 @@ def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, mo
         with pytest.raises(Refused) as refused:
             run_change(fleet, RestartCorosync(("pve02",)), options_of(command))
         command = f"{command} {missing_option}"
-        assert refused.value.hint.endswith(f": {command}")
+        assert refused.value.advice[0].command == command
     report = run_change(fleet, RestartCorosync(("pve02",)), options_of(command))
 
     assert isinstance(report, RunReport)
@@ -74,7 +76,7 @@ def test_suggested_accept_command_keeps_the_options_that_limit_a_failover() -> N
 
     (finding,) = with_typed_options(plan, typed_command(typed, "guest.failover")).findings
 
-    command = "fab guest.failover pve02 --guests 105 --off pve02=unplugged --accept FOV-W-0010:105='why'"
+    command = "fab guest.failover pve02 --guests 105 --off pve02=unplugged --accept FOV-W-0010:105=REASON"
     assert (finding.commands, finding.fix.endswith(f": {command}")) == ((command,), True)
 
 

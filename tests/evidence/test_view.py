@@ -112,9 +112,9 @@ Hardware pve02, ACME R1, serial X1
 Power    on  PowerState "On" by redfish b:443
 Member   in the quorate corosync membership of pve01, pve02
 Result   the node would be powered off immediately, without a shutdown
-Confirm  type 'kill pve02'
 1 critical finding"""
     )
+    assert "\nConfirm  type 'kill pve02'\n\nImpact: " in render(report)
 
 
 @pytest.mark.parametrize(

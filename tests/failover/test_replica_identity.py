@@ -122,7 +122,7 @@ def test_a_container_without_a_job_needs_an_acceptance_and_blocks_no_other_guest
 
     assert (plan.report.refusals, [guest.vmid for guest in plan.premise.going]) == ((), [101])
     (finding,) = (finding for finding in plan.report.findings if finding.code == REPLICA_OF_UNKNOWN_GUEST)
-    assert finding.commands == (f"fab guest.failover pve02 --accept {ACCEPTED}='why'",)
+    assert finding.commands == (f"fab guest.failover pve02 --accept {ACCEPTED}=REASON",)
     report = run_failover(stage.process("two"), FAILOVER, Accept(REPLICA_OF_UNKNOWN_GUEST, "100", "checked"))
     assert (report.state, stage.world.owners) == (RunState.DONE, {100: "pve03", 101: "pve03"})
 
@@ -179,7 +179,7 @@ def test_a_switchover_needs_an_acceptance_for_a_replica_without_a_job(tmp_path: 
 
     assert refused.steps == ()
     (finding,) = (finding for finding in refused.findings if finding.code == REPLICA_OF_UNKNOWN_GUEST)
-    assert finding.commands == (f"fab guest.switchover --guests 100 --to pve03 --accept {ACCEPTED}='why'",)
+    assert finding.commands == (f"fab guest.switchover --guests 100 --to pve03 --accept {ACCEPTED}=REASON",)
     assert (accepted.refusals, accepted.confirmation) == ((), "recover 100 from replica")
 
 

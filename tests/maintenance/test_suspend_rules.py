@@ -79,7 +79,7 @@ def test_reboot_refusal_for_several_nodes_suggests_one_command_with_all_needed_o
 
     (group,) = group_findings(plan(stage, Reboot(NODES)).blocking_findings)
 
-    assert group.number == 3
+    assert len(group.members) == 3
     assert group.finding.commands == (
         "qm set 121 --delete hostpci0",
         "fab node.reboot pve01 pve02 pve03 --suspend-rules --eject --stop-rest --plan",

@@ -151,7 +151,7 @@ def test_power_on_after_forced_quorum_is_refused_until_the_network_is_declared_u
     with pytest.raises(Refused, match="quorum was forced without pve02") as refused:
         after_forced_quorum.run_power(action, confirm="pve02")
     fix = "fab node.power pve02 on --accept QUO-W-0003:pve02='its cluster network is unplugged'"
-    assert refused.value.hint.endswith(fix)
+    assert [step.command for step in refused.value.advice[-2:]] == [fix, "fab explain QUO-W-0003"]
     with pytest.raises(Refused, match="quorum was forced without pve02"):
         after_forced_quorum.run_power(action)  # The refusal comes before the confirmation prompt.
     assert after_forced_quorum.bmc_commands == []

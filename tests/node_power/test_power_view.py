@@ -39,8 +39,8 @@ def render(outcome: PowerOutcome, **fields: Any) -> str:
 @pytest.mark.parametrize(
     ("outcome", "refusal", "next_command"),
     [
-        (PowerOutcome.WOULD_ON, FORCED, UNPLUGGED),
-        (PowerOutcome.WOULD_CYCLE, FORCED, UNPLUGGED),
+        (PowerOutcome.WOULD_ON, FORCED, "fab explain QUO-W-0003"),
+        (PowerOutcome.WOULD_CYCLE, FORCED, "fab explain QUO-W-0003"),
         (PowerOutcome.WOULD_ON, REMOVED, "fab -H pve02 cluster.reset"),
         (PowerOutcome.WOULD, FOREIGN, "fab node.power pve02 status"),
     ],

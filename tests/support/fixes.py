@@ -10,6 +10,7 @@ from invoke.exceptions import ParseError
 from fabfile import ns
 from pvefleet.core.advice import NextStep, NextStepKind, fix_parts
 from pvefleet.core.finding import Finding
+from pvefleet.core.statements import REASON
 from tests.support.command_line_parser import parse_command_line
 
 _PROGRAMS = frozenset(
@@ -29,8 +30,8 @@ _NO_SINGLE_NODE = re.compile(r"\b[Oo]n (?:any node|each node|that node|the targe
 _COMMAND_SEPARATORS = frozenset({";", "&&"})
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
 _CAPITALS = re.compile(r"(?<![/\w])(?<!pkill -)(?!UPID:[^:]+:[0-9A-F]{8}:)[A-Z]{2,}\b")
-_ALLOWED_PLACEHOLDERS = frozenset({"IP", "MAIL", "TIME"})
-"""The values that only the operator knows: the IP address of a future host, an email address, a power-off time."""
+_ALLOWED_PLACEHOLDERS = frozenset({"IP", "MAIL", "TIME", REASON})
+"""The values that only the operator knows: a future host's IP address, an email address, a time, a reason."""
 _TASK = re.compile(rf"\b(?:{'|'.join(ns.collections)})\.[a-z][a-z-]*")
 _FILES = frozenset({"hosts.toml", "replication.cfg"})
 

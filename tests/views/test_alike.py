@@ -31,7 +31,7 @@ def test_finding_group_heading_lists_the_subjects_without_rewriting_the_message(
 ) -> None:
     (group,) = group_findings([finding(name, message.format(name)) for name in ("pve01", "pve02")])
 
-    assert (group.finding.message, group.names, group.number) == (heading, "pve01, pve02", 2)
+    assert (group.finding.message, group.names, len(group.members)) == (heading, "pve01, pve02", 2)
     assert group.finding.evidence == evidence
 
 
@@ -94,6 +94,26 @@ def test_fix_of_a_finding_group_covers_every_subject(fix: Fix, for_both: str, co
     )
 
     assert (group.finding.fix, group.finding.commands) == (for_both, (command,))
+
+
+def drill_finding(guest: int, target: str) -> Finding:
+    fix = (pvefleet_step("", "pvefleet replication.create {subject} {node}"),)
+    return kind_by_code("NOD-W-0010").finding(str(guest), f"{guest} has no replica", fix=fix, node=target)
+
+
+def test_similar_findings_stay_apart_if_their_fixes_differ_in_more_than_the_subject() -> None:
+    findings = [drill_finding(100, "pve02"), drill_finding(103, "pve03"), drill_finding(104, "pve02")]
+
+    assert [group.finding.fix for group in group_findings(findings)] == [
+        "fab replication.create 100 pve02. Do the same for 104.",
+        "fab replication.create 103 pve03",
+    ]
+
+
+def test_many_different_fixes_are_merged_without_claiming_the_first_fix_for_all() -> None:
+    (group,) = group_findings([drill_finding(100 + number, f"pve0{number}") for number in range(5)])
+
+    assert group.finding.fix.endswith("pve00. This fix is for the first finding; --json shows the fix for each.")
 
 
 def test_finding_grouping_does_not_match_a_node_name_inside_a_longer_name() -> None:

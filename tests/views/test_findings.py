@@ -143,8 +143,8 @@ def test_each_command_of_a_fix_is_printed_unwrapped_on_its_own_line() -> None:
             "on pve02:\n        systemctl start corosync",
         ),
         (
-            pvefleet_step("run", "fab ha.add 1 --accept 'X=no. why'"),
-            "run:\n        fab ha.add 1 --accept 'X=no. why'",
+            pvefleet_step("run", "fab ha.add 1 --comment 'X=no. why'"),
+            "run:\n        fab ha.add 1 --comment 'X=no. why'",
         ),
         ("fab cluster.status", "fab cluster.status"),
         ("first: fab run.list, then wait", "first: fab run.list, then wait"),

@@ -122,8 +122,8 @@ def test_headline_is_unknown_when_no_node_could_be_read() -> None:
             "fab cluster.compare",
         ),
         (
-            (pvefleet_step("Run", "pvefleet ha.add 100 --accept 'X=it has to, now.'"),),
-            "fab ha.add 100 --accept 'X=it has to, now.'",
+            (pvefleet_step("Run", "pvefleet ha.add 100 --comment 'X=it has to, now.'"),),
+            "fab ha.add 100 --comment 'X=it has to, now.'",
         ),
         (
             (

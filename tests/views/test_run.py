@@ -350,7 +350,7 @@ def test_failed_step_of_a_runbook_shows_its_repair_and_leaves_the_resume_to_the_
 
 @pytest.mark.parametrize(
     ("cluster", "command"),
-    [("dr", "fab run.resume r"), ("lab", "fab run.clean --run r"), ("lab", "fab run.resume r --accept X=why")],
+    [("dr", "fab run.resume r"), ("lab", "fab run.clean --run r"), ("lab", "fab run.resume r --plan")],
 )
 def test_failed_step_keeps_a_command_that_its_runbook_would_not_run_as_a_hint(cluster: str, command: str) -> None:
     assert failed_step_of_a_runbook(cluster, command)[-1] == f"hint: {command}"

@@ -160,7 +160,7 @@ def test_suggested_accept_option_quotes_an_untrusted_name_as_one_shell_argument(
 
     shown = one_line(name)
     fix, flag = (line for line in out.getvalue().splitlines() if "--accept" in line)
-    assert shlex.split(fix[fix.index("--accept") :])[:2] == ["--accept", f"FOV-W-0020:{shown}=why."]
+    assert shlex.split(fix[fix.index("--accept") :])[:2] == ["--accept", f"FOV-W-0020:{shown}=REASON."]
     assert shlex.split(flag[flag.index("--accept") :]) == ["--accept", f"FOV-W-0020:{shown}=REASON"]
 
 

@@ -12,9 +12,10 @@ from pvefleet.app.completion_scripts import CompletionReport
 from pvefleet.app.help.emergency_and_explain import EmergencyReport, ExplainReport
 from pvefleet.app.overview import OverviewReport
 from pvefleet.app.task_list import TaskHelpReport, TaskListReport
-from pvefleet.core.advice import fix_parts
+from pvefleet.core.advice import Fix, fix_parts, remark
 from pvefleet.core.finding import Severity
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import REASON, accept_option
 from pvefleet.views.console import print_labeled
 from pvefleet.views.rows import Cell, Column, print_rows
 
@@ -106,6 +107,13 @@ def print_completion(report: CompletionReport, console: Console) -> None:
         console.print(Text(line), soft_wrap=True)
 
 
+def _closing_remark(advice: Fix) -> Fix:
+    """Return the line that follows a fix whose last step accepts the risk, so that the step is not the last line."""
+    if advice and advice[-1].accepted_codes:
+        return (remark(f"Accept the risk only if you understand it, and replace {REASON} with your own words"),)
+    return ()
+
+
 def print_explained(report: ExplainReport, console: Console) -> None:
     """Print a single finding code in full, or several codes with one line each."""
     if len(report.kinds) > 1:
@@ -113,13 +121,13 @@ def print_explained(report: ExplainReport, console: Console) -> None:
         print_rows([Column("CODE"), Column("FINDING")], rows, console)
         return
     for kind in report.kinds:
-        accept = f"--accept {kind.code}:SUBJECT='REASON'"
+        accept = accept_option(f"{kind.code}:SUBJECT")
         accepted = f"can be accepted with {accept}" if kind.acceptable else "cannot be accepted"
         console.print(Text.assemble((kind.code, _STYLE[kind.severity]), f"  {kind.name}"))
         console.print(Text(f"{kind.severity.value}, {accepted}\n", "unseen"))
         print_labeled("", "hint", Text(kind.meaning), console)
         console.print()
-        for number, (text, is_command) in enumerate(fix_parts(kind.advice)):
+        for number, (text, is_command) in enumerate(fix_parts((*kind.advice, *_closing_remark(kind.advice)))):
             lead = "     " if number else "fix: "
             if is_command:
                 console.print(Text(f"{lead}{'  ' if number else ''}{text}", "hint"), soft_wrap=True)

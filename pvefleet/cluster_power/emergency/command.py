@@ -18,6 +18,7 @@ from pathlib import Path
 
 from pvefleet.app.change import ChangeOptions, RepeatedChange, new_run_id
 from pvefleet.app.consent import confirm_plan
+from pvefleet.app.next_commands import ending_with
 from pvefleet.app.registry import view_of
 from pvefleet.cluster.runs.report import PlanReport, RunEvent, RunReport, RunState
 from pvefleet.cluster_power.emergency.hand_over_command import Contact, Contacts
@@ -89,9 +90,7 @@ class EmergencyRequest(RepeatedChange):
         report = planned.report
         if options.plan:
             arguments = shlex.join(token for token in sys.argv[1:] if token not in ("--plan", "--dry-run"))
-            return (
-                report if report.refusals or options.quiet else replace(report, next_command=f"{PROGRAM} {arguments}")
-            )
+            return report if report.refusals or options.quiet else ending_with(report, f"{PROGRAM} {arguments}")
         if report.refusals:
             raise Refused(
                 f"refused, no changes were made: {report.reasons[0]}",
@@ -127,8 +126,14 @@ def _confirm(planned: Planned, options: ChangeOptions, environment: Environment)
     own_name = hostnames if len(hostnames) == 1 else ()
     if own_name and options.confirm and not (report.confirmation or options.yes):
         report = replace(report, confirmation=own_name[0])
+    is_withheld = not options.quiet and (options.as_json or bool(options.confirm))
     return confirm_plan(
-        report, yes=options.yes, confirm=options.confirm, environment=environment, alternatives=own_name
+        report,
+        yes=options.yes,
+        confirm=options.confirm,
+        environment=environment,
+        alternatives=own_name,
+        is_withheld=is_withheld,
     )
 
 

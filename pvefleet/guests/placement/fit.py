@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from pvefleet.cluster.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
-from pvefleet.core.advice import Fix, manual_step, pvefleet_step
+from pvefleet.core.advice import Fix, accept_step, manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
 
@@ -158,7 +158,7 @@ def doubt_findings(doubts: Mapping[int, Iterable[Doubt]], *, report: bool = Fals
             f"{'guests' if len(vmids) > 1 else 'guest'} {named}{more} can run"
         )
         if pool := pools.get(node):
-            accept = manual_step("add --accept FOV-W-0026:{subject}='why'", condition=POOL_IS_LOST)
+            accept = accept_step("FOV-W-0026:{subject}", condition=POOL_IS_LOST)
             yield TARGET_NOT_VERIFIED.finding(
                 node, message, (pool.why,), fix=pool.fix if report else (accept, *pool.fix)
             )

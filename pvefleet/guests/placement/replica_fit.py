@@ -22,7 +22,7 @@ from pvefleet.cluster.replicas.target_only import (
 from pvefleet.cluster.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.cluster.replicas.volumes import replicated_volumes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.core.advice import Fix, manual_step
+from pvefleet.core.advice import Fix, accept_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.versions import version_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -97,7 +97,7 @@ def overwrite_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]
     if last:
         yield from last
     elif found is None and (unavailable := _unavailable(facts, copy)):
-        fix = (manual_step("add --accept JOB-W-0006:{subject}='why'", condition=POOL_IS_LOST), *unavailable.fix)
+        fix = (accept_step("JOB-W-0006:{subject}", condition=POOL_IS_LOST), *unavailable.fix)
         yield _unknown(copy, unavailable.why, fix)
     elif found is None:
         yield _unknown(copy, "the guest's configuration or a ZFS pool could not be read")

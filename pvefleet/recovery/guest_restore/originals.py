@@ -27,6 +27,7 @@ from pvefleet.cluster.replicas.volumes import (
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
+from pvefleet.core.statements import off_option
 from pvefleet.facts.backup.archive_configs import DiskContent
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
@@ -54,7 +55,7 @@ _MAC = re.compile(r"=((?:[0-9a-f]{2}:){5}[0-9a-f]{2})")
 _DEVICE = re.compile(r"(?:hostpci|usb|serial|parallel|dev)[0-9]+")
 _NOT_ATTACHED = ("unused", "vmstate")
 _NODE_DOWN_FIX = (
-    manual_step("Make sure that {node} is powered off, then add --off {node}='how you know'"),
+    manual_step("Make sure that {node} is powered off, then add " + off_option("{node}")),
     pvefleet_step("Show the signs of life", "pvefleet node.evidence {node}"),
 )
 _FORMER_NODE_FIX = (

@@ -32,7 +32,7 @@ def test_explain_shows_the_name_severity_and_fix_of_a_finding_code() -> None:
     lines = explain_output("qdv-w-0002").splitlines()
 
     assert lines[0] == f"QDV-W-0002  {QDEVICE_NOT_RUNNING.name}"
-    assert lines[1] == "warning, can be accepted with --accept QDV-W-0002:SUBJECT='REASON'"
+    assert lines[1] == "warning, can be accepted with --accept QDV-W-0002:SUBJECT=REASON"
     assert lines[-2].startswith("fix: ")
     assert [lines[-1].strip()] == [step.command for step in QDEVICE_NOT_RUNNING.generic_fix]
 
