@@ -21,6 +21,7 @@ from lab.client import Lab
 from lab.launch import free_block
 from lab.spec import MIXED
 from tests.support import forked
+from tests.support.advice_rules.recorder import check_last_line
 from tests.support.corosync_lab import restore_original_conf
 from tests.support.labs import (
     clean_if_healthy,
@@ -49,6 +50,9 @@ class CommandResult:
     out: str
     err: str
     seconds: float
+
+    def __post_init__(self) -> None:
+        check_last_line("a command on the lab", self.err if "error: " in self.err else self.out)
 
     @property
     def document(self) -> dict[str, Any]:
