@@ -19,6 +19,14 @@ ALL_STORAGES = (
 """A storage.cfg with a storage of every type."""
 
 
+def _rbd_options(storage_cfg: str, storage: str) -> list[str]:
+    """Return the arguments that select the pool of an RBD storage, on a node without Ceph's files."""
+    section = re.search(rf"^rbd: {storage}\n((?:\t.*\n)*)", storage_cfg, re.MULTILINE)
+    values = dict(re.findall(r"\t(\S+) (\S+)", section[1])) if section else {}
+    flags = {"pool": "-p", "namespace": "--namespace", "monhost": "-m"}
+    return [argument for key, flag in flags.items() if key in values for argument in (flag, values[key])]
+
+
 def _as_listed(kind: str, names: tuple[str, ...] | None) -> list[str]:
     """Return the names as the storage's program prints them. ``lvs`` pads them to the width of the longest one."""
     width = max(map(len, names), default=0) if names and kind in ("lvm", "lvmthin") else 0
@@ -67,8 +75,7 @@ class Storages:
         text = ""
         for (storage, kind), names in self.storage_contents.get(node.name, {}).items():
             text += f"storage\t{storage}\t{kind}\n"
-            if pool := re.search(rf"^rbd: {storage}\n\tpool (\S+)", self.storage_cfg, re.MULTILINE):
-                text += f"option\t-p\noption\t{pool[1]}\n"
+            text += "".join(f"option\t{option}\n" for option in _rbd_options(self.storage_cfg, storage))
             for name, _, tag in (entry.partition(":") for entry in _as_listed(kind, names)):
                 text += f"inside\t{name}\t{tag}\n" if tag else f"name\t{name}\n"
             text += "" if names is None else "whole\n"
