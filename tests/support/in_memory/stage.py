@@ -197,6 +197,8 @@ class Stage:
         seconds, self.now = max(0.0, moment - self.now), max(self.now, moment)
         for node in self.world.nodes.values() if self.is_live else ():
             node.clock, node.uptime = node.clock + seconds, node.uptime + seconds
+            if not node.is_powered and self.ha.clock:
+                self.world.ha.lrm_ages[node.name] = self.world.ha.lrm_ages.get(node.name, 3) + seconds
 
     def _run_round(self, *, is_minute: bool) -> None:
         corosync.settle(self)

@@ -141,7 +141,8 @@ class HaDaemons:
         if not any([self._run_crm(name) for name in names]):  # noqa: C419 - every CRM makes its round
             ha.manager_age = self._older(ha.manager_age)
         for name in names:
-            if not self.run_lrm(name):
+            # On a live cluster, the status of a node that is off ages with the clock.
+            if not self.run_lrm(name) and (world[name].is_powered or not self.stage.is_live):
                 ha.lrm_ages[name] = self._older(ha.lrm_ages.get(name, 3))
 
     def _older(self, age: float) -> float:

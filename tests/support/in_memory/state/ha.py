@@ -179,7 +179,7 @@ class Ha:
         return 0, files_answer(files, NOW + node.clock, datacenter=ha.datacenter, fence=ha.fence), ""
 
     def _stamp(self, name: str, age: float) -> dict[str, int]:
-        return {"timestamp": int((self.nodes[name].now if name in self.nodes else NOW) - age)}
+        return {"timestamp": int(round((self.nodes[name].now if name in self.nodes else NOW) - age, 3))}
 
     def _guest_ha(self, _node: WorldNode) -> Answer:
         return 0, self.ha.resources, ""
