@@ -34,12 +34,14 @@ class Consequences:
         changes_ha: returns the HA model after any other change, such as that of a rule or of a maintenance mode.
         migrates: the guests that the step tells HA to migrate, each with its target node.
         exposes: the guests, each with a node, whose unreplicated data the step puts back where replication finds it.
+        deletes_replicas: the replication jobs whose replicas the scheduler deletes after the step.
     """
 
     resources: tuple[ResourceUpdate, ...] = ()
     changes_ha: Callable[[ClusterFacts, HaModel], HaModel] | None = None
     migrates: tuple[tuple[int, str], ...] = ()
     exposes: tuple[tuple[int, str], ...] = ()
+    deletes_replicas: tuple[str, ...] = ()
 
 
 def requested_states(states: Iterable[tuple[str, str]]) -> Consequences:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.possible_moves import HaMove, MoveCause, moves_when_armed, possible_moves
 from pvefleet.cluster.replicas import unsalvaged
-from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.finding import Finding
 from pvefleet.engine.consequences import Consequences, with_owners, with_resources
@@ -32,7 +32,8 @@ def needs_volumes(facts: ClusterFacts, steps: Iterable[Step], known: Collection[
     if all(node.sections >= READS for node in facts.responding_nodes):
         return False
     consequences = _consequences_of(steps)
-    return any(part.exposes for part in consequences) or bool(_new_moves(facts, consequences, known))
+    concerns_volumes = any(part.exposes or part.deletes_replicas for part in consequences)
+    return concerns_volumes or bool(_new_moves(facts, consequences, known))
 
 
 def overwrite_findings(
@@ -40,7 +41,7 @@ def overwrite_findings(
 ) -> tuple[Finding, ...]:
     """Return a finding for each guest whose data *steps* endanger, apart from the *known* migrations."""
     consequences = _consequences_of(steps)
-    found = [*_exposure_findings(facts, consequences)]
+    found = [*_exposure_findings(facts, consequences), *_deletion_findings(facts, consequences)]
     for move in _new_moves(facts, consequences, known):
         if data := unsalvaged.data_at_stake(facts, move.vmid, move.node):
             found.append(data.finding(f"{data.description}; {_describe(move)} there and overwrite that data"))
@@ -109,6 +110,15 @@ def _exposure_findings(facts: ClusterFacts, consequences: Sequence[Consequences]
             continue
         message = f"{cause} overwrite the unreplicated data of guest {vmid} on {node}"
         yield UNREPLICATED_DATA.finding(str(vmid), message, node=node)
+
+
+def _deletion_findings(facts: ClusterFacts, consequences: Sequence[Consequences]) -> Iterator[Finding]:
+    """Yield a finding for each replica that is to be deleted although it is more than a copy."""
+    for job_id in (job_id for part in consequences for job_id in part.deletes_replicas):
+        view = replication_view(facts)
+        job = view.jobs_by_id.get(job_id)
+        if job and (data := unsalvaged.data_at_stake(facts, job.guest, effective_target(view, job))):
+            yield data.finding(f"{data.description}; the removal of replication job {job_id} would delete that data")
 
 
 @dataclass(frozen=True, slots=True)

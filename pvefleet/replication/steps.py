@@ -15,6 +15,7 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import Check, Verdict
 from pvefleet.core.formatting import listed
 from pvefleet.engine import expected_findings
+from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import Access, Target, job_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -222,6 +223,7 @@ def delete_step(jobs: Sequence[OldJob], mode: RemovalMode, *, through: str, step
         continues_after_failure=True,
         act=tuple(act),
         targets=tuple(target for job in ids for target in job_targets(job, Access.DISCARDS)),
+        consequences=Consequences(deletes_replicas=ids) if mode is RemovalMode.DELETE else None,
         done=done,
         settled=(gone,),
         timeout=REMOVAL_TIMEOUT,

@@ -1,4 +1,4 @@
-"""The removal of a disabled job enables that job only after the job has been marked for removal."""
+"""The removal of a disabled job keeps the unreplicated data on its target, even if a command of the removal fails."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from tests.support.stage_operator import StageOperator
 
 pytestmark = pytest.mark.slow
 
+DISK = "rpool/data/vm-100-disk-0"
 DELETE = "fab replication.delete 100-0 --keep"
 LOCK_TIMEOUT = "cfs-lock 'file-replication_cfg' error: got lock request timeout"
 
@@ -51,3 +52,22 @@ def test_a_repeated_removal_enables_a_marked_job_that_is_still_disabled(operator
 
     assert operator.last.state is RunState.DONE
     assert operator.stage.world.replication_jobs == {}
+
+
+def test_a_replica_with_unreplicated_data_is_deleted_only_if_the_loss_is_accepted(operator: StageOperator) -> None:
+    stage = operator.stage
+
+    operator.type("fab replication.delete 100-0")
+    assert "blocked by FOV-W-0020" in operator.last.message
+
+    stage.may_lose_data.add(100)
+    operator.type("fab replication.delete 100-0 --accept FOV-W-0020:100=obsolete")
+    assert DISK not in stage.world.pools.volumes["pve02"]
+
+
+def test_a_job_and_its_replica_can_be_deleted_after_the_salvage(operator: StageOperator) -> None:
+    operator.type("fab guest.salvage pve02")
+
+    operator.type("fab replication.delete 100-0")
+
+    assert operator.stage.world.replication_jobs == {}, operator.transcript
