@@ -5,16 +5,19 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pvefleet.cluster.ceph_health import HEALTHY_PG_STATES
 from pvefleet.core.formatting import listed
 from pvefleet.facts.storage.separate_storages import STATUS_COMMAND
 from pvefleet.runbooks.checks import shell_test
 from pvefleet.runbooks.filled import Check, Condition, NativeCommand
-from pvefleet.runbooks.values import GuestValue, NodeValue
+from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue, VolumeValue
 
 _QUORATE = "corosync-quorumtool -s | grep -q '^Quorate: *Yes'"
+_NOT_QUORATE = _QUORATE.replace("Yes", "No")
+_MEMBERS = "corosync-quorumtool -l"
+_DATASETS = "zfs list -H -o name"
 _WRITABLE = "timeout 5 stat -c %A /etc/pve/local | grep -q ^lrw"
 _OSDS_CAN_STOP = "cat /var/lib/ceph/osd/*/whoami 2>/dev/null | xargs -r timeout 20 ceph osd ok-to-stop"
 # One call for each directory: Ceph exits 0 if any of the names is unknown, as that of a removed monitor is.
@@ -68,9 +71,7 @@ class Conditions:
 
     def no_quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
         """Require that corosync on each node reports no quorum."""
-        return self._for_each_node(
-            nodes, _("{node} has no quorum"), _QUORATE.replace("Yes", "No"), Check(_STATUS, (("Quorate: No",),))
-        )
+        return self._for_each_node(nodes, _("{node} has no quorum"), _NOT_QUORATE, Check(_STATUS, (("Quorate: No",),)))
 
     def active(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> ConditionSet:
         """Require that the systemd *unit* is active on each node."""
@@ -108,7 +109,7 @@ class Conditions:
     def runs(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue | None = None) -> ConditionSet:
         """Require that each guest is running on the node *on*, which defaults to the guest's own node."""
         guests_by_node: dict[NodeValue, list[GuestValue]] = {}
-        for guest in [guests] if isinstance(guests, GuestValue) else guests:
+        for guest in _as_guests(guests):
             guests_by_node.setdefault(on or guest.node, []).append(guest)
         template = self.say(_("these guests are running on {node}: {guests}"))
         return ConditionSet(
@@ -132,9 +133,71 @@ class Conditions:
                     _command_on(on, f"test -e /etc/pve/local/{shlex.quote(guest.file)}"),
                     (Check(f"ls /etc/pve/local/{shlex.quote(guest.file)}"),),
                 )
-                for guest in ([guests] if isinstance(guests, GuestValue) else guests)
+                for guest in _as_guests(guests)
             )
         )
+
+    def moved_off(self, guests: GuestValue | Iterable[GuestValue], node: NodeValue) -> ConditionSet:
+        """Require that *node* owns the configuration of none of the guests, according to its peer."""
+        guests = _as_guests(guests)
+        files = tuple(f"{guest.id}.conf" for guest in guests)
+        check = Check(f"ls -R {shlex.quote(f'/etc/pve/nodes/{node.pve}')}", lacks=files)
+        words = self.say(_("these guests have left {node}: {guests}")).format(node=node, guests=listed(guests))
+        return ConditionSet((_checked(words, node.peer, check),) if guests else ())
+
+    def replication_disabled(self, jobs: JobValue | Iterable[JobValue], by: NodeValue) -> ConditionSet:
+        """Require that *by* lists none of the replication jobs as enabled."""
+        ids = [job.id for job in ([jobs] if isinstance(jobs, JobValue) else jobs)]
+        check = Check("pvesr list", (("JobID",),), tuple(f"{job} … yes" for job in ids))
+        words = self.say(_("these replication jobs are disabled: {jobs}")).format(jobs=listed(ids))
+        return ConditionSet((_checked(words, by, check),) if ids else ())
+
+    def failback_disabled(self, guests: GuestValue | Iterable[GuestValue], by: NodeValue) -> ConditionSet:
+        """Require that HA failback is off for each guest, or for its HA group, in the configuration on *by*."""
+        conditions = []
+        for guest in _as_guests(guests):
+            if guest.ha_group:
+                words = self.say(_("HA failback is off for group {group}")).format(group=guest.ha_group)
+                check = Check(_ha_section("groups", f"group: {guest.ha_group}"), (("nofailback 1",),))
+            else:
+                words = self.say(_("HA failback is off for guest {guest}")).format(guest=guest)
+                check = Check(_ha_section("resources", guest.sid.replace(":", ": ")), (("failback 0",),))
+            conditions.append(_checked(words, by, check))
+        return ConditionSet(tuple(dict.fromkeys(conditions)))
+
+    def no_volumes(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue) -> ConditionSet:
+        """Require that the node *on* lists the parent datasets of the guests' ZFS volumes, but none of the volumes."""
+        guests = [guest for guest in _as_guests(guests) if guest.datasets]
+        parents = dict.fromkeys((parent,) for guest in guests for parent in guest.parents)
+        volumes = tuple(dataset for guest in guests for dataset in guest.datasets)
+        check = Check(_DATASETS, tuple(parents), volumes)
+        template = self.say(_("replication cannot overwrite a volume of these guests on {node}: {guests}"))
+        words = template.format(node=on, guests=listed(guests))
+        return ConditionSet((_checked(words, on, check),) if guests else ())
+
+    def renamed(self, volumes: VolumeValue | Iterable[VolumeValue]) -> ConditionSet:
+        """Require that the node of each ZFS volume has that volume under a name with a prefix, such as ``old-``."""
+        template = self.say(_("{node} has a renamed {volume}"))
+        return ConditionSet(
+            tuple(
+                _checked(
+                    template.format(node=volume.node, volume=volume.name),
+                    volume.node,
+                    Check(_DATASETS, ((f"{volume.parent}/…-{volume.name}",),)),
+                )
+                for volume in ([volumes] if isinstance(volumes, VolumeValue) else volumes)
+            )
+        )
+
+    def stopped_without_onboot(self, guests: GuestValue | Iterable[GuestValue]) -> ConditionSet:
+        """Require that each guest is stopped, and does not start when its node boots."""
+        conditions = []
+        for guest in _as_guests(guests):
+            words = self.say(_("guest {guest} is stopped on {node}, without `onboot`"))
+            command = f"{guest.cli} status {guest.id} && {guest.cli} config {guest.id}"
+            check = Check(command, (("status: stopped",),), ("onboot: 1",))
+            conditions.append(_checked(words.format(guest=guest, node=guest.node), guest.node, check))
+        return ConditionSet(tuple(conditions))
 
     def quorum_without(self, node: NodeValue) -> ConditionSet:
         """Require that the other nodes keep quorum without *node*. A QDevice counts only with its current votes."""
@@ -248,13 +311,40 @@ class Conditions:
         for node in _as_nodes(nodes):
             viewer = by or node.peer
             if is_member:
-                line, check = _membership_test(node), Check("corosync-quorumtool -l", ((node.pve,),))
+                line, check = _membership_test(node), Check(_MEMBERS, ((node.pve,),))
             else:
                 line = f"{_membership_test(viewer)} && ! {_membership_test(node)}"
-                check = Check("corosync-quorumtool -l", ((viewer.pve,),), (node.pve,))
+                check = Check(_MEMBERS, ((viewer.pve,),), (node.pve,))
             words = self.say(message).format(node=node, by=viewer)
             conditions.append(Condition(words, _command_on(viewer, line), (check,)))
         return ConditionSet(tuple(conditions))
+
+
+def describes_outage(condition: Condition) -> bool:
+    """Check whether *condition* is one of ``gone`` and ``no_quorum``. A journal stores only its test."""
+    line = condition.test.line
+    return line == _NOT_QUORATE or (line.startswith(_MEMBERS) and f" && ! {_MEMBERS} " in line)
+
+
+def unknown_without_corosync(condition: Condition) -> Condition:
+    """Return *condition* with a test that takes no answer from corosync as unknown, not as the end of an outage."""
+    if not describes_outage(condition):
+        return condition
+    answers = f"{_STATUS} | grep -q ^Quorate: || {{ echo corosync does not respond >&2; exit 125; }}"
+    return replace(condition, test=replace(condition.test, line=f"{answers}; {condition.test.line}"))
+
+
+def _as_guests(guests: GuestValue | Iterable[GuestValue]) -> list[GuestValue]:
+    return [guests] if isinstance(guests, GuestValue) else list(guests)
+
+
+def _checked(words: str, node: NodeValue, check: Check) -> Condition:
+    return Condition(words, _command_on(node, shell_test(check)), (check,))
+
+
+def _ha_section(file: str, header: str) -> str:
+    """Return the command that prints one section of an HA configuration file."""
+    return f"sed -n {shlex.quote(f'/^{header}$/,/^$/p')} /etc/pve/ha/{file}.cfg"
 
 
 def _as_nodes(nodes: NodeValue | Iterable[NodeValue]) -> Iterable[NodeValue]:
@@ -289,7 +379,7 @@ def _storage_status(storage: str) -> str:
 
 
 def _membership_test(node: NodeValue) -> str:
-    return f"corosync-quorumtool -l | grep -qE {shlex.quote(f' {node.pve}( |$)')}"
+    return f"{_MEMBERS} | grep -qE {shlex.quote(f' {node.pve}( |$)')}"
 
 
 def _running_tests(guests: Iterable[GuestValue]) -> Iterable[str]:

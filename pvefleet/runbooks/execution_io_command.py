@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.child_commands import ChildCommands
+from pvefleet.app.command_ids import command_id, is_run_of_command
 from pvefleet.app.stored_run import stored_procedure
-from pvefleet.cluster.runs.report import RunEvent, RunState
+from pvefleet.cluster.runs.report import CLOSED, RunEvent, RunState
 from pvefleet.core import failure_reason
 from pvefleet.core.errors import ExitCode, NodeError, Refused, Unreachable
+from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import listed
 from pvefleet.core.node import Node
 from pvefleet.core.task_traits import traits_of
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES
 from pvefleet.engine.guard import SET_ENVIRONMENT
-from pvefleet.engine.journal import TAKEN, awaiting, run_state
-from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.engine.journal import awaiting, run_state
+from pvefleet.engine.journal_copies import KnownRun, read_runs
 from pvefleet.engine.logbook import Logbook
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import Phase
@@ -27,6 +29,7 @@ from pvefleet.runbooks import run_view
 from pvefleet.runbooks.execution import StepOutcome, UnmetCondition
 from pvefleet.runbooks.filled import Condition, FilledRunbook, FilledStep, split_cluster_option
 from pvefleet.runbooks.plain_text import strip_markup
+from pvefleet.runbooks.protection import protects_data
 from pvefleet.runbooks.view import command_line
 
 _TEST_SECONDS = 30.0
@@ -35,8 +38,8 @@ _STORAGE_TEST_SECONDS = 180.0
 _MIN_POLL_INTERVAL = 1.0
 _TIMEOUT_STATUS = 124
 """An exit status from this value up means that the test was stopped or not found, so its result is unknown."""
-_SUCCESS_CODES = (ExitCode.OK, ExitCode.WARNING, ExitCode.CRITICAL)
-"""Exit codes of a successful command. WARNING and CRITICAL describe the cluster, not the command."""
+_FINDING_CODES = (ExitCode.WARNING, ExitCode.CRITICAL)
+"""With these exit codes, a report describes the cluster. A change has failed."""
 _NOT_STARTED_CODES = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.NO_NODE_READ)
 
 
@@ -78,7 +81,9 @@ def _timeout(condition: Condition) -> float:
 class ClusterIO:
     """The real surroundings of one attempt at a run.
 
-    *known_runs* are the runs that were known when the attempt began.
+    Attributes:
+        known_runs: the runs that were known when the attempt began, newest first.
+        offered_confirmation: the confirmation text of a plan that this attempt has shown, if it is safe to suggest.
     """
 
     fleet: Fleet
@@ -87,6 +92,7 @@ class ClusterIO:
     filled: FilledRunbook
     options: ChangeOptions
     known_runs: Sequence[KnownRun]
+    offered_confirmation: str = ""
     _shown: FilledStep | None = None
     _own_connections: list[Node] = field(default_factory=list)
 
@@ -113,6 +119,11 @@ class ClusterIO:
     def pause_requested(self) -> bool:
         """Whether a pause of the run has been requested."""
         return self.logbook.pause_requested
+
+    @property
+    def is_approved_in_advance(self) -> bool:
+        """Whether native commands may run without a prompt."""
+        return self.options.yes
 
     def print_event(self, event: str, step: FilledStep | None = None, **fields: Any) -> None:
         """Print a progress event."""
@@ -157,8 +168,7 @@ class ClusterIO:
 
     def ask_approval(self, step: FilledStep) -> bool:
         """Return whether the operator approves the native commands of *step*."""
-        asked = self.fleet.environment.interactive and not self.options.yes
-        return run_view.ask_approval(step, self.filled.language) if asked else self.options.yes
+        return self.fleet.environment.interactive and run_view.ask_approval(step, self.filled.language)
 
     def run_command(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
         """Run the pvefleet command at index *number*, or the native command if the step has no pvefleet commands."""
@@ -184,60 +194,122 @@ class ClusterIO:
             return StepOutcome(Phase.STUCK, f"{command}: {reason} (exit status {status})")
         return StepOutcome(Phase.DONE)
 
-    def _run_pvefleet(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
+    def command_id(self, step: FilledStep, number: int) -> str:
+        """Return the ID that marks the runs of the pvefleet command at index *number*."""
+        return command_id(self.logbook.header.id, step.id, number)
+
+    def has_run(self, step: FilledStep, number: int) -> bool | None:
+        """Check whether the pvefleet command at index *number* has a run that is open or has succeeded.
+
+        Return None if it has no such run, but may have changed something.
+        """
+        states = [run_state(run.entries) for run in self._runs_of(step, number)]
+        if states and (states[0] is RunState.DONE or states[0] not in CLOSED):
+            return True
         cluster, arguments = split_cluster_option(step.pvefleet[number])
-        # The journals of another cluster are not read. Its own lease and pre-checks refuse a repeated command.
-        task, started = arguments[0], [] if cluster else self._runs_started_by(step)
-        done = sum(run.header.procedure == task and run_state(run.entries) is RunState.DONE for run in started)
-        if done > sum(command[0] == task for command in step.pvefleet[:number]):
-            # The command's own run has finished, although the process that started it did not record that.
-            return StepOutcome(Phase.DONE)
-        if open_run := next((run for run in started if not run.closed), None):
-            arguments = ("run.resume", open_run.header.id)
-            self.known_runs = [run for run in self.known_runs if run.header.id != open_run.header.id]
-        task_options = self.commands.parse(arguments)
-        extra_options = ["--yes"] if self.options.yes and "yes" in task_options and not task_options["yes"] else []
-        extra_options += (
-            [f"--confirm={confirm}"] if confirm and "confirm" in task_options and not task_options["confirm"] else []
-        )
-        slow_sources = [text for text in self.options.accept if text.startswith(SLOW_SOURCE_CODES)]
-        accepts = [f"--accept={text}" for text in slow_sources if "accept" in task_options and arguments[0] == task]
-        arguments = (arguments[0], *accepts, *arguments[1:])
-        run_view.print_command(command_line((*cluster, *arguments)))
+        acts_only_in_runs = bool(traits_of(arguments[0]).procedures) and not cluster
+        return False if acts_only_in_runs and all(state is RunState.REFUSED for state in states) else None
+
+    def _runs_of(self, step: FilledStep, number: int) -> list[KnownRun]:
+        """Return the runs that earlier attempts at a command have started, newest first.
+
+        The journals of another cluster are not read. Its own lease and pre-checks refuse a repeated command.
+        """
+        own_id = self.command_id(step, number)
+        return [run for run in self.known_runs if is_run_of_command(run.header.id, own_id)]
+
+    def blocking_run(self) -> str:
+        """Return the ID of an open run that holds the lease and that this runbook did not start, or an empty string."""
+        nodes = self.logbook.context.nodes
+        responsive = {name: node for name, node in nodes.items() if name not in self.logbook.unresponsive}
+        known = read_runs(replace(self.logbook.context, nodes=responsive))
+        own_ids = [self.command_id(step, number) for step in self.filled.steps for number in range(len(step.pvefleet))]
+        holders = {lease.run for lease in known.leases}
+        for run in (run.header.id for run in known.runs if not run.closed and run.header.id in holders):
+            if not any(is_run_of_command(run, own_id) for own_id in own_ids):
+                return run
+        return ""
+
+    def why_not_in_effect(self, step: FilledStep, number: int) -> str:
+        """Plan a command that protects data. Its effect is in place if the plan has nothing to do."""
+        cluster, arguments = split_cluster_option(step.pvefleet[number])
+        plan, line = self._plan(cluster, arguments), command_line(step.pvefleet[number])
+        if obstacle := _obstacle(plan):
+            return f"could not verify the effect of {line}: {obstacle}"
+        return f"the data is not protected: {line} still has changes to make" if plan["steps"] else ""
+
+    def _plan(self, cluster: Sequence[str], arguments: Sequence[str]) -> Mapping[str, Any]:
         commands = replace(self.commands, options=(*self.commands.options, *cluster))
-        code = commands.run(self.fleet, (arguments[0], *extra_options, *arguments[1:]))
+        return commands.run_json(self.fleet, (arguments[0], "--plan", *arguments[1:]))
+
+    def _run_pvefleet(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
+        _, arguments = split_cluster_option(step.pvefleet[number])
+        task, runs = arguments[0], self._runs_of(step, number)
+        is_finished = bool(runs) and run_state(runs[0].entries) is RunState.DONE and _is_whole_command(runs[0], task)
+        if open_run := next((run for run in runs if not run.closed), None):
+            outcome = self._start(step, number, ("run.resume", open_run.header.id), confirm, open_run)
+            if outcome.phase != Phase.DONE or _is_whole_command(open_run, task):
+                return outcome
+            confirm = ""
+        elif is_finished and not protects_data(arguments):
+            # The command's run has finished, although the process that started the command did not record that.
+            return StepOutcome(Phase.DONE)
+        slow_sources = [text for text in self.options.accept if text.startswith(SLOW_SOURCE_CODES)]
+        accepts = [f"--accept={text}" for text in slow_sources if "accept" in self.commands.parse(arguments)]
+        outcome = self._start(step, number, (task, *accepts, *arguments[1:]), confirm)
+        if outcome.phase == Phase.DONE and traits_of(task).pins_host_keys and self.fleet.inventory is not None:
+            self._reconnect()
+        return outcome
+
+    def _start(
+        self, step: FilledStep, number: int, arguments: Sequence[str], confirm: str, resumed: KnownRun | None = None
+    ) -> StepOutcome:
+        """Run a child process with *arguments* for the step's command at index *number*."""
+        cluster, _ = split_cluster_option(step.pvefleet[number])
+        task_options, line = self.commands.parse(arguments), command_line((*cluster, *arguments))
+        consent = ["--yes"] if self.options.yes and "yes" in task_options and not task_options["yes"] else []
+        if confirm and "confirm" in task_options and not task_options["confirm"]:
+            consent.append(f"--confirm={confirm}")
+        run_view.print_command(line)
+        commands = replace(
+            self.commands, options=(*self.commands.options, *cluster), command_id=self.command_id(step, number)
+        )
+        code = commands.run(self.fleet, (arguments[0], *consent, *arguments[1:]))
         if code == ExitCode.INTERRUPTED:
             raise KeyboardInterrupt
-        if code in _SUCCESS_CODES:
-            if traits_of(task).pins_host_keys and self.fleet.inventory is not None:
-                self._reconnect()
+        is_change = "confirm" in task_options
+        if code == ExitCode.OK or (code in _FINDING_CODES and not is_change):
             return StepOutcome(Phase.DONE)
-        reason = f"{command_line((*cluster, *arguments))} failed with exit code {code}"
-        if code == ExitCode.REFUSED and "confirm" in task_options and not self.fleet.environment.interactive:
-            text = stored_procedure(open_run).special_hosts.off_confirmation if open_run else ""
-            if "plan" in task_options:
-                plan = commands.run_json(self.fleet, (arguments[0], "--plan", *arguments[1:]))
-                text = str(plan.get("confirmation") or "") if plan.get("exit_code") == ExitCode.OK else ""
-                # The operator does not see this plan, which may fail for a reason that the command did not have.
-                if obstacle := plan.get("error") or listed(plan.get("refusals", ())):
-                    reason += f"; a new plan failed: {obstacle}"
+        reason = f"{line} failed with exit code {code}"
+        if code == ExitCode.REFUSED and is_change and not self.fleet.environment.interactive:
+            # The refusal may only be for lack of the confirmation text, which the plan names.
+            plan = self._plan(cluster, arguments) if "plan" in task_options else {"exit_code": ExitCode.OK}
+            if obstacle := _obstacle(plan):
+                return StepOutcome(Phase.REFUSED, f"{reason}; a new plan failed: {obstacle}")
+            text = str(plan.get("confirmation") or "")
+            if not text and resumed and not resumed.is_runbook:
+                text = stored_procedure(resumed).special_hosts.off_confirmation
             if text not in ("", confirm):
+                self._show_what_is_confirmed(plan, text)
                 return StepOutcome(Phase.PAUSED, awaiting(text))
         return StepOutcome(Phase.REFUSED if code in _NOT_STARTED_CODES else Phase.STUCK, reason)
 
-    def _runs_started_by(self, step: FilledStep) -> list[KnownRun]:
-        """Return the runs that earlier attempts at *step* started: by the attempt's owner, while the step ran."""
-        runs, owner, since = list[KnownRun](), "", ""
-        for entry in self.logbook.entries:
-            attempt_ended = entry.phase == TAKEN or (
-                entry.step == step.id and entry.phase not in (Phase.INTENT, Phase.RESULT)
-            )
-            if since and attempt_ended:
-                owner_runs = (run for run in self.known_runs if not run.is_runbook and run.header.owner == owner)
-                runs += [run for run in owner_runs if since <= run.header.started <= entry.at and run not in runs]
-                since = ""
-            if entry.phase == TAKEN:
-                owner = entry.owner
-            elif (entry.step, entry.phase) == (step.id, Phase.INTENT):
-                since = entry.at
-        return runs
+    def _show_what_is_confirmed(self, plan: Mapping[str, Any], text: str) -> None:
+        """Print the impact of the plan that *text* confirms, which may differ from the plan that the command showed."""
+        run_view.print_plan_impact(plan.get("impact", ()))
+        findings = plan.get("findings", ())
+        # To override a critical finding, as by powering off a healthy node, must be a deliberate choice.
+        if all(finding["severity"] != Severity.CRITICAL for finding in findings):
+            self.offered_confirmation = text
+
+
+def _is_whole_command(run: KnownRun, task: str) -> bool:
+    """Check whether *run* does all the work of *task*. A wizard instead starts runs of several other tasks."""
+    return run.header.procedure in (task, *traits_of(task).procedures)
+
+
+def _obstacle(plan: Mapping[str, Any]) -> str:
+    """Return why the JSON document *plan* is not a plan that can run, or an empty string."""
+    if obstacle := plan.get("error") or listed(plan.get("refusals", ())):
+        return str(obstacle)
+    return "" if plan.get("exit_code") == ExitCode.OK else f"exit code {plan.get('exit_code')}"

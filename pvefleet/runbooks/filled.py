@@ -82,6 +82,8 @@ class FilledStep:
         lab: the lines that simulate the manual action in a rehearsal.
         expect: what the operator should see.
         otherwise: what to do if a check or a command fails.
+        premise: the fault that the step relies on. If a condition is not met, the runbook no longer applies.
+        ends_premise: the step's own action may end the fault, so the premise is tested only until the step has acted.
     """
 
     id: str
@@ -99,6 +101,18 @@ class FilledStep:
     lab: tuple[str, ...] = ()
     expect: str = ""
     otherwise: str = ""
+    premise: tuple[Condition, ...] = ()
+    ends_premise: bool = False
+
+    @property
+    def conditions(self) -> tuple[Condition, ...]:
+        """All conditions of the step."""
+        return (*self.when, *self.premise, *self.before, *self.after)
+
+    @property
+    def further_premise(self) -> tuple[Condition, ...]:
+        """The conditions of the premise that are not among the step's ``when`` and ``before`` conditions."""
+        return tuple(condition for condition in self.premise if condition not in (*self.when, *self.before))
 
 
 def split_cluster_option(arguments: tuple[str, ...]) -> tuple[tuple[str, ...], tuple[str, ...]]:

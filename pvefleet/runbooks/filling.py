@@ -17,6 +17,7 @@ from pvefleet.runbooks.command_blocks import with_plain_prompt
 from pvefleet.runbooks.conditions import CONDITION_NAMES, Conditions, ConditionSet
 from pvefleet.runbooks.filled import Condition, FilledRunbook, FilledStep, NativeCommand
 from pvefleet.runbooks.parameters import ResolvedParameters
+from pvefleet.runbooks.premise import ENDS, NONE, with_default_premise
 from pvefleet.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.runbooks.templates import Templates
 
@@ -42,14 +43,9 @@ def applies_to_cluster(runbook: Runbook, templates: Templates) -> bool:
 
 def fill_runbook(runbook: Runbook, resolved: ResolvedParameters, *, all_steps: bool = False) -> FilledRunbook:
     """Fill in the runbook for the cluster and the parameters. With *all_steps*, include steps that do not apply."""
-    templates, steps = resolved.templates, list[FilledStep]()
-    kept = False
-    for written, step_templates in _expand_each(runbook, templates):
-        step = _fill_step(
-            written, step_templates, str(len(steps) + 1), steps[-1].id if kept else "", all_steps=all_steps
-        )
-        steps += [step] if step else []
-        kept = step is not None
+    templates = resolved.templates
+    steps = _fill_steps(runbook, templates, all_steps=all_steps)
+    declares_premise = any(step.premise for step in runbook.steps)
     return FilledRunbook(
         name=runbook.name,
         language=runbook.language,
@@ -59,14 +55,45 @@ def fill_runbook(runbook: Runbook, resolved: ResolvedParameters, *, all_steps: b
         takes=runbook.takes,
         intro=_prose(runbook.intro, templates),
         settings=resolved.settings,
-        steps=tuple(steps),
+        steps=steps if declares_premise else with_default_premise(steps),
         then=templates.text(_with_program(runbook.then), "pvefleet").strip(),
         prerequisites=_prose(runbook.prerequisites, templates),
     )
 
 
-def _expand_each(runbook: Runbook, templates: Templates) -> Iterator[tuple[WrittenStep, Templates]]:
-    """Yield each step with its renderer. Consecutive steps with the same ``each`` are repeated as a group."""
+def _fill_steps(runbook: Runbook, templates: Templates, *, all_steps: bool) -> tuple[FilledStep, ...]:
+    """Return the steps that apply, each with the premise that is in force for it."""
+    steps: list[FilledStep] = []
+    premise: tuple[Condition, ...] = ()
+    previous = ""
+    for written, step_templates in _expand_each(runbook, templates):
+        keywords = {piece.text for piece in written.premise}
+        if NONE in keywords:
+            premise = ()
+        if step_templates is None:
+            continue
+        step = _fill_step(written, step_templates, str(len(steps) + 1), previous, all_steps=all_steps)
+        previous = step.id if step else ""
+        if step is None:
+            continue
+        if declared := tuple(piece for piece in written.premise if piece.text not in (NONE, ENDS)):
+            premise = tuple(_conditions(declared, step_templates))
+        step = replace(step, premise=premise, ends_premise=bool(premise) and ENDS in keywords)
+        if not steps:
+            # A run does not start without its premise.
+            entry = tuple(sorted((*written.before, *declared), key=lambda piece: piece.line))
+            step = replace(step, before=tuple(_conditions(entry, step_templates)))
+        steps.append(step)
+        if ENDS in keywords:
+            premise = ()
+    return tuple(steps)
+
+
+def _expand_each(runbook: Runbook, templates: Templates) -> Iterator[tuple[WrittenStep, Templates | None]]:
+    """Yield each step with its renderer, or with None if the list of its ``each`` is empty.
+
+    Consecutive steps with the same ``each`` are repeated as a group.
+    """
     for _, group in groupby(runbook.steps, key=lambda step: step.each.text):
         steps = list(group)
         each = steps[0].each
@@ -77,6 +104,8 @@ def _expand_each(runbook: Runbook, templates: Templates) -> Iterator[tuple[Writt
             raise RunbookError(runbook.file, each.line, "each: expected NAME in LIST, for example: node in nodes")
         with templates.errors_at(each):
             items = list(templates.value(Piece(match[2], each.line)))
+        if not items:
+            yield from ((step, None) for step in steps)
         yield from ((step, templates.with_values({match[1]: item})) for item in items for step in steps)
 
 

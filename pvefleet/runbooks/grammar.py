@@ -18,7 +18,14 @@ from pvefleet.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.runbooks.step_parts import CONDITION_CALL, MANUAL, Part, PartReader, inline, line_of
 from pvefleet.runbooks.templates import names_in_expression
 
-_REPEATABLE = {"prose": "prose", "h3": "prose", "if": "when", "before": "before", "after": "after"}
+_REPEATABLE = {
+    "prose": "prose",
+    "h3": "prose",
+    "if": "when",
+    "before": "before",
+    "after": "after",
+    "premise": "premise",
+}
 _COMMANDS = ("pvefleet", "native", MANUAL)
 _MAX_NESTING = 19
 """markdown-it silently drops the content below this level. A list takes two levels."""

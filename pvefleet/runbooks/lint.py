@@ -115,7 +115,7 @@ def _commands(runbook: Runbook) -> Iterator[Piece]:
     yield from (runbook.then, runbook.lab)
     for step in runbook.steps:
         yield from (step.pvefleet, step.native, step.lab)
-        for condition in (*step.when, *step.before, *step.after):
+        for condition in step.conditions:
             if test := CHECK.fullmatch(condition.text):
                 yield Piece(test["command"], condition.line)
 
@@ -156,9 +156,8 @@ def shell_errors(runbook: Runbook, filled: FilledRunbook, check_shell: ShellChec
     disabled = {f"SC{code.removeprefix('SC')}" for codes in comments for code in codes.split(",")}
     titles: dict[str, str] = {}
     for step in filled.steps:
-        conditions = (*step.when, *step.before, *step.after)
-        checks = (check.command for condition in conditions for check in condition.checks)
-        tests = (condition.test.line for condition in conditions if not condition.checks)
+        checks = (check.command for condition in step.conditions for check in condition.checks)
+        tests = (condition.test.line for condition in step.conditions if not condition.checks)
         for line in (*(command.line for command in step.native), *checks, *tests):
             titles.setdefault(line, step.title)
     reported = set()
@@ -170,7 +169,7 @@ def shell_errors(runbook: Runbook, filled: FilledRunbook, check_shell: ShellChec
 
 
 def _native_commands(step: FilledStep) -> tuple[NativeCommand, ...]:
-    return (*step.native, *(condition.test for condition in (*step.when, *step.before, *step.after)))
+    return (*step.native, *(condition.test for condition in step.conditions))
 
 
 def translation_errors(base: Runbook, other: Runbook) -> Iterator[str]:
@@ -207,6 +206,7 @@ def _front_matter(runbook: Runbook) -> object:
 
 def _behavior(step: WrittenStep) -> object:
     """Return the parts of a step that determine its behavior, without the translatable text."""
-    tests = [[piece.text.rpartition(": `")[2] for piece in pieces] for pieces in (step.when, step.before, step.after)]
+    items = (step.when, step.premise, step.before, step.after)
+    tests = [[piece.text.rpartition(": `")[2] for piece in pieces] for pieces in items]
     texts = [bool(text) for text in (step.ask, step.human, step.expect, step.otherwise)]
     return tests, step.each.text, step.pvefleet.text, step.native.text, step.within, texts

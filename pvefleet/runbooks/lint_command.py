@@ -18,6 +18,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.library_command import ENGLISH, library, named
 from pvefleet.runbooks.lint import ShellWarning, lint_errors, sample_values, translation_errors
+from pvefleet.runbooks.protection import unverified_protections
 from pvefleet.runbooks.report import LintReport
 
 _NO_GUESTS = f"VMIDs were not checked because no guest list is cached on this workstation. Run: {PROGRAM} guest.list"
@@ -35,6 +36,7 @@ def lint_runbooks(fleet: Fleet, commands: ChildCommands, name: str) -> LintRepor
     values = sample_values(fleet.cluster, fleet.entries)
     shellcheck = ShellCheck(fleet.environment.variables)
     errors: list[str] = []
+    unverified: list[str] = []
     for versions in runbooks:
         parsed = {}
         for language, file in versions.items():
@@ -44,10 +46,11 @@ def lint_runbooks(fleet: Fleet, commands: ChildCommands, name: str) -> LintRepor
                 errors.append(error.message)
             else:
                 errors += lint_errors(parsed[language], values, commands.parse, guests, shellcheck.warnings)
+                unverified += unverified_protections(parsed[language])
         if english := parsed.pop(ENGLISH, None):
             errors += [text for other in parsed.values() for text in translation_errors(english, other)]
     code = ExitCode.CRITICAL if errors else ExitCode.OK
-    notes = [] if guests else [_NO_GUESTS]
+    notes = [*dict.fromkeys(unverified), *([] if guests else [_NO_GUESTS])]
     notes += [f"Shell commands were not checked. {shellcheck.problem}"] if shellcheck.problem else []
     return LintReport(fleet.cluster, sum(map(len, runbooks)), tuple(dict.fromkeys(errors)), tuple(notes), code)
 

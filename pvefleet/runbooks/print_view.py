@@ -25,6 +25,10 @@ _INSTRUCTIONS = _(
     "give the stated result. Stop if a *Before* check does not. Repeat an *After* check until it does, and stop if the "
     "time limit passes. In a result, spacing may differ, and … stands for any text on the same line."
 )
+_PREMISE = _(
+    "If a *Premise* check does not give the stated result, the runbook no longer applies: stop, and do not follow "
+    "*Otherwise*. After a break or a decision, repeat the checks of the current step before you type its commands."
+)
 _STOP = _("Stop if a command prints an error or `STOP`: do not type the next line.")
 _SILENT_TEST = re.compile(
     r"&&|(?:^|; )(?:!|test|\[) |\b(?:grep -[a-zA-Z]*q|cmp -s|mountpoint -q|systemctl (?:-q|--quiet))"
@@ -108,7 +112,7 @@ def _copy_blocks(report: PaperReport, copy: FilledRunbook, translate: Translate)
     yield " ".join(
         (escape_markdown(age.format(cluster=report.cluster, time=report.taken_at)), *map(escape_markdown, report.notes))
     )
-    yield translate(_INSTRUCTIONS)
+    yield f"{translate(_INSTRUCTIONS)} {translate(_PREMISE)}"
     yield f"> **{translate(_STOP)}**"
     for step in copy.steps:
         yield from _step_blocks(step, translate)
@@ -200,6 +204,7 @@ def _step_blocks(step: FilledStep, translate: Translate) -> Iterator[str]:
         yield _labeled(translate(_("Only if:")), translate(_("step {number} was done")).format(number=step.follows))
     yield from _checks(translate(_("Only if:")), step.when, translate)
     yield from _prose(step.prose)
+    yield from _checks(translate(_("Premise:")), step.further_premise, translate)
     yield from _checks(translate(_("Before:")), step.before, translate)
     if step.ask:
         yield _labeled(translate(_("Decide:")), step.ask, translate(_("If not, skip this step.")))

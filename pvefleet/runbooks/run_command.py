@@ -10,7 +10,6 @@ from dataclasses import replace
 from pvefleet.app.change import ChangeOptions, new_run_id, run_context_for
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import require_consent
-from pvefleet.app.next_commands import resumable_without_terminal
 from pvefleet.app.read_only import how_to_allow_changes
 from pvefleet.app.registry import view_of
 from pvefleet.cluster.runs.report import RunReport, RunState
@@ -29,6 +28,7 @@ from pvefleet.runbooks.filled import split_cluster_option
 from pvefleet.runbooks.lint import command_errors
 from pvefleet.runbooks.list_show_print_command import RunbookContext, load_runbook_context
 from pvefleet.runbooks.parameters import require_all_parameters
+from pvefleet.runbooks.premise import entry_conditions
 from pvefleet.runbooks.report import RunbookReport
 from pvefleet.runbooks.run_report import journaled_runbook, run_report, run_summary
 from pvefleet.views.present import present_plan
@@ -66,8 +66,7 @@ def start_run(
     # Otherwise, the runbook would stop halfway, at its first change to the other cluster.
     if others and not options.plan and (remedy := how_to_allow_changes(fleet.environment, fleet.inventory, *others)):
         raise Refused("the runbook uses a read-only cluster; no step was run", hint=f"to allow changes, {remedy}")
-    site, first, own = run_context_for(fleet), filled.steps[:1], context.runbook.own
-    gate = [condition for step in first if not (step.when or step.follows) for condition in step.before]
+    site, gate, own = run_context_for(fleet), entry_conditions(filled.steps), context.runbook.own
     if own:
         # A test runs as root. The tests in a user's file run only after the operator has seen and accepted them.
         report = replace(report, notes=(*report.notes, *([_GATE_NOT_TESTED] if gate else [])))
@@ -84,7 +83,8 @@ def start_run(
     require_consent(
         f"{description[:1].upper()}{description[1:]} ({fleet.cluster})?", yes=options.yes, environment=fleet.environment
     )
-    if own and (unmet := first_unmet_condition(site, gate)):
+    # The prompt may have been open for hours.
+    if (own or not options.yes) and (unmet := first_unmet_condition(site, gate)):
         raise _refused(unmet.reason)
     polled = {node.name for node in context.facts.responding_nodes}
     # The nodes that have just met the conditions of the first step respond. Without conditions, a new poll decides.
@@ -123,7 +123,10 @@ def resume(
         text = "resume the run from a workstation, or with the agent on this node"
         hint = pvefleet_step(text, f"pvefleet run.resume {run.header.id}")
         raise UsageError("cannot resume a runbook without access to the other nodes", hint=hint)
-    _ask_consent(fleet, run, "Resume", yes=options.yes or bool(options.confirm))
+    if not (options.yes or options.confirm):
+        _ask_consent(fleet, run, "Resume", yes=False)
+        # The prompt may have been open for hours, in which the runs of the commands may have been finished or undone.
+        known = journal_copies.read_runs(run_context_for(fleet))
     return _execute(fleet, commands, _take_over(fleet, known, run), options, known.runs)
 
 
@@ -136,7 +139,7 @@ def close(fleet: Fleet, known: KnownRuns, run: KnownRun, options: ChangeOptions)
     review = pvefleet_step(
         "Changes and settings of the completed steps remain in place. To review them", f"{PROGRAM} cluster.status"
     )
-    return replace(report, advice=(*report.advice, review))
+    return replace(report, advice=(*report.advice, review), next_command=review.command)
 
 
 def _ask_consent(fleet: Fleet, run: KnownRun, verb: str, *, yes: bool) -> None:
@@ -171,9 +174,24 @@ def _execute(
             logbook.note("", RunState.PAUSED, "interrupted")
         hint = pvefleet_step("resume the run", f"{PROGRAM} run.resume {header.id}")
         raise Interrupted(f"run {header.id} was interrupted", hint=hint) from error
-    report = run_report(KnownRun(header, tuple(logbook.entries)))
+    report = run_report(
+        KnownRun(header, tuple(logbook.entries)),
+        offered_confirmation=surroundings.offered_confirmation,
+        blocking_run=surroundings.blocking_run() if run_state is RunState.STOPPED else "",
+    )
     if not fleet.environment.interactive:
-        report = resumable_without_terminal(report)
+        report = _usable_without_terminal(report)
     journal_is_local_only = not logbook.held_by and run_state is not RunState.DONE
     note = "No node has a copy of the run journal, so the run can be resumed only from this workstation."
     return replace(report, notes=(note,) if journal_is_local_only else ())
+
+
+def _usable_without_terminal(report: RunReport) -> RunReport:
+    """Return *report* with ``--yes`` in each command that would otherwise ask whether to resume or abort the run."""
+    if report.state is RunState.DONE:
+        return report
+    advice = tuple(
+        replace(step, command=f"{step.command} --yes") if step.task in ("run.resume", "run.clean") else step
+        for step in report.advice
+    )
+    return replace(report, advice=advice, next_command=advice[-1].command)

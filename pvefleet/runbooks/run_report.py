@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator
+from dataclasses import replace
 
 from pvefleet.cluster.runs.report import CLOSED, PASSED, RunReport, RunState, RunStep
 from pvefleet.core.advice import NextStep, hint_steps, pvefleet_step, remark, run_next, suggest
@@ -18,16 +19,22 @@ from pvefleet.engine.run_report import WAITING
 from pvefleet.engine.state_machine import Phase
 from pvefleet.runbooks.filled import FilledRunbook, FilledStep
 from pvefleet.runbooks.plain_text import strip_markup
+from pvefleet.runbooks.premise import is_premise_lost, with_default_premise
 
 
 def journaled_runbook(header: Header) -> FilledRunbook:
     """Return the filled-in runbook that is stored in a run's journal header."""
     try:
-        return decode(FilledRunbook, json.loads(header.premise))
+        stored = json.loads(header.premise)
+        filled = decode(FilledRunbook, stored)
     except ValueError as error:
         raise NotUnderstood(
             f"run {header.id}: {error}", hint="resume the run with the version of pvefleet that started it"
         ) from error
+    if any("premise" in step for step in stored["steps"]):
+        return filled
+    # Releases up to 0.5 store no premise.
+    return replace(filled, steps=with_default_premise(filled.steps))
 
 
 def run_summary(filled: FilledRunbook) -> str:
@@ -36,8 +43,14 @@ def run_summary(filled: FilledRunbook) -> str:
     return f"run runbook {filled.name}{subject}"
 
 
-def run_report(run: KnownRun) -> RunReport:
-    """Return the state of each step, who confirmed it, and the commands that continue the run."""
+def run_report(run: KnownRun, *, offered_confirmation: str = "", blocking_run: str = "") -> RunReport:
+    """Return the state of each step, who confirmed it, and the commands that continue the run.
+
+    Args:
+        offered_confirmation: a command's confirmation text that the last line may contain, because the operator has
+            just seen its plan.
+        blocking_run: the ID of another run that holds the lease.
+    """
     header, filled, run_state = run.header, journaled_runbook(run.header), state(run.entries)
     last = {entry.step: entry for entry in run.entries if entry.step and entry.phase != Phase.RESULT}
     steps = tuple(_step(step, last.get(step.id)) for step in filled.steps)
@@ -46,10 +59,7 @@ def run_report(run: KnownRun) -> RunReport:
     )
     next_steps = run_next(filled.then) if run_state is RunState.DONE else ()
     if run_state not in CLOSED:
-        abort = pvefleet_step(
-            "", f"{PROGRAM} run.clean --run {header.id}", condition="To abort the run and keep its changes"
-        )
-        next_steps = (abort, *_next_steps(header.id, current))
+        next_steps = tuple(_next_steps(header.id, current, offered_confirmation, blocking_run))
     return RunReport(
         id=header.id,
         cluster=header.cluster,
@@ -75,22 +85,44 @@ def awaited_confirmation(step: RunStep) -> str:
     return step.awaits
 
 
-def _next_steps(run: str, current: tuple[FilledStep, RunStep] | None) -> Iterator[NextStep]:
-    """Yield the options for continuing from the current step, with the most likely option last."""
+def _next_steps(
+    run: str, current: tuple[FilledStep, RunStep] | None, offered_confirmation: str, blocking_run: str
+) -> Iterator[NextStep]:
+    """Yield the options for continuing from the current step. The last option is safe to run without a decision."""
 
     def resume(text: str = "") -> str:
         return f"{PROGRAM} run.resume {run}" + (f" --confirm {shlex.quote(text)}" if text else "")
 
+    close = f"{PROGRAM} run.clean --run {run}"
+    if current and current[1].phase == Phase.REFUSED and is_premise_lost(current[1].why):
+        yield pvefleet_step("", resume(), condition="Only if that condition is met again")
+        yield pvefleet_step(
+            "The cluster has changed since the run began, so no further step runs. Close the run", close
+        )
+        return
+    yield pvefleet_step("", close, condition="To abort the run and keep its changes")
     if current is None:
         yield suggest(resume())
         return
     step, shown = current
     text = awaited_confirmation(shown)
     if text == f"{step.id} yes":
-        yield pvefleet_step("", resume(f"{step.id} no"), condition=f"{strip_markup(step.ask)} If not")
+        # Either answer can cost data, depending on the question.
+        yield pvefleet_step("", resume(text), condition=f"{strip_markup(step.ask)} If so")
+        yield pvefleet_step("", resume(f"{step.id} no"), condition="If not")
+        yield pvefleet_step("", resume(), condition="To answer on a terminal")
     elif text == f"{step.id} done":
         yield remark(strip_markup(step.human))
+        yield suggest(resume(text))
+    elif text and text != offered_confirmation:
+        yield pvefleet_step("", resume(text), condition=f"If you have read the plan of step {step.id} and accept it")
+        yield pvefleet_step("", resume(), condition="To see the current plan")
+    elif shown.phase == Phase.REFUSED and blocking_run:
+        yield pvefleet_step("", resume(), condition=f"When run {blocking_run} is closed")
+        yield pvefleet_step("That run holds the lease. Finish it first", f"{PROGRAM} run.show {blocking_run}")
     elif shown.phase in (Phase.REFUSED, Phase.STUCK):
         yield from hint_steps(strip_markup(step.otherwise))
         yield pvefleet_step("", resume(f"{step.id} done"), condition=f"If you have completed step {step.id} manually")
-    yield suggest(resume(text))
+        yield suggest(resume())
+    else:
+        yield suggest(resume(text))

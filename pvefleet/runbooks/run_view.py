@@ -19,7 +19,7 @@ from pvefleet.views.console import console as console_on
 from pvefleet.views.console import print_labeled
 from pvefleet.views.present import print_event
 from pvefleet.views.prompt import ask_text, ask_yes
-from pvefleet.views.run import FAILED, phase_label
+from pvefleet.views.run import FAILED, phase_label, print_impact
 from pvefleet.views.translation import _, translator
 from pvefleet.views.untrusted_text import sanitized
 
@@ -68,6 +68,12 @@ def print_command(line: str) -> None:
     """Print a command that is about to run."""
     with _console() as console:
         console.print(Text(f"> {one_line(line)}", "hint"), soft_wrap=True)
+
+
+def print_plan_impact(lines: Sequence[str]) -> None:
+    """Print the impact of the plan for which the run pauses."""
+    with _console() as console:
+        print_impact([one_line(line) for line in lines], console)
 
 
 def print_output(lines: Sequence[str]) -> None:

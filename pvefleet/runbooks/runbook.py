@@ -91,6 +91,12 @@ class WrittenStep:
     lab: Piece = Piece()
     expect: Piece = Piece()
     otherwise: Piece = Piece()
+    premise: tuple[Piece, ...] = ()
+
+    @property
+    def conditions(self) -> tuple[Piece, ...]:
+        """All items of the step that can be a condition."""
+        return (*self.when, *self.premise, *self.before, *self.after)
 
 
 @dataclass(frozen=True, slots=True)

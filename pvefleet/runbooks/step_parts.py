@@ -18,6 +18,8 @@ from pvefleet.runbooks.runbook import Piece, RunbookError
 
 ITEMS_OF_0_2 = ("if", "before", "after", "each", "ask", "human", "within")
 ITEMS = (*ITEMS_OF_0_2, "expect", "otherwise")
+_PLAIN_ITEMS = (*ITEMS, "premise")
+"""``premise`` is an item only as ``- premise: …``, because earlier releases display its other notations as prose."""
 CONDITION_CALL = re.compile(rf"(?:{'|'.join(CONDITION_NAMES)})\(.*")
 _PLAIN_ITEM = re.compile(r"([A-Za-z]+) ?:(?: (.*))?")
 _DECORATED_ITEM = re.compile(r"(?:\[[ xX]\] )?([*_`]*)([A-Za-z]+)(?:\1 ?:| ?:\1) *(.*)")
@@ -81,8 +83,8 @@ class PartReader:
         if first is None or match is None or not (match[1].islower() or match[1].lower() in ITEMS_OF_0_2):
             return None
         keyword, line = match[1].lower(), line_of(item)
-        if keyword not in ITEMS:
-            raise RunbookError(self.file, line, f"unknown step item {keyword}{suggestion(keyword, ITEMS)}")
+        if keyword not in _PLAIN_ITEMS:
+            raise RunbookError(self.file, line, f"unknown step item {keyword}{suggestion(keyword, _PLAIN_ITEMS)}")
         if not match[2]:
             raise RunbookError(self.file, line, f"step item {keyword} has no value")
         self.is_of_0_2 &= match[1] in ITEMS_OF_0_2

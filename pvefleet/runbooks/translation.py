@@ -24,7 +24,7 @@ from pvefleet.runbooks.runbook import (
 from pvefleet.runbooks.step_parts import TEXT_BLOCK_INDENT
 
 _ORIGINAL = re.compile(r"<!-- ?en ?:(.+)-->$")
-_CONDITIONS = ("when", "before", "after")
+_CONDITIONS = ("when", "premise", "before", "after")
 _PAUSING_ITEMS = ("ask", "human")
 _TEXT_ITEMS = (*_PAUSING_ITEMS, "expect", "otherwise")
 
@@ -54,7 +54,7 @@ def _lines_with_behavior(translation: Runbook) -> Iterator[int]:
             yield 1
     for step in translation.steps:
         pieces += [step.each, step.pvefleet, step.native, step.lab]
-        pieces += [piece for piece in (*step.when, *step.before, *step.after) if CHECK.match(piece.text)]
+        pieces += [piece for piece in step.conditions if CHECK.match(piece.text)]
         if step.within != DEFAULT_STEP_TIMEOUT:
             yield step.title.line
     yield from (piece.line for piece in pieces if piece)

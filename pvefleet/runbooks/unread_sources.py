@@ -73,10 +73,9 @@ def _used_names(runbook: Runbook, given: Collection[str]) -> set[str]:
     templates += [parameter.default for parameter in runbook.parameters if parameter.name not in given]
     expressions = [runbook.clusters.text, *(expression.text for _, expression in runbook.values)]
     for step in runbook.steps:
-        conditions = (*step.when, *step.before, *step.after)
-        templates += [step.title, step.ask, step.human, step.pvefleet, step.native, *step.prose, *conditions]
+        templates += [step.title, step.ask, step.human, step.pvefleet, step.native, *step.prose, *step.conditions]
         templates += [step.expect, step.otherwise]
-        expressions += [step.each.text, *(piece.text for piece in conditions if "`" not in piece.text)]
+        expressions += [step.each.text, *(piece.text for piece in step.conditions if "`" not in piece.text)]
     expressions += [code for piece in templates for code in _JINJA.findall(piece.text)]
     # The target of a job comes from replication.cfg. Only the target of a guest depends on free capacity.
     names = {

@@ -106,6 +106,7 @@ def print_step(
         line(_("Only if:"), Text(translate(_("step {number} was done")).format(number=step.follows)))
     conditions(_("Only if:"), step.when if full else ())
     _print_prose(step.prose, _INDENT, console)
+    conditions(_("Premise:"), step.further_premise if full else ())
     conditions(_("Before:"), step.before)
     if step.ask and full:
         line(_("Decide:"), highlighted(step.ask), "warn")

@@ -23,7 +23,9 @@ def run_refused_command(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(ChildCommands, "run", lambda *_: 3)
     inventory = SimpleNamespace(path="/missing/hosts.toml")
     fleet = SimpleNamespace(environment=Environment({}, False), cluster="lab", inventory=inventory)
-    io = ClusterIO(fleet, ChildCommands(ns), SimpleNamespace(entries=[]), None, ChangeOptions(yes=True), ())
+    io = ClusterIO(
+        fleet, ChildCommands(ns), SimpleNamespace(header=SimpleNamespace(id="run")), None, ChangeOptions(yes=True), ()
+    )
     return lambda: io.run_command(SimpleNamespace(id="1", pvefleet=(("guest.failover", "pve02"),)), 0, "")
 
 

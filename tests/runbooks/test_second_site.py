@@ -303,7 +303,9 @@ def test_runbook_command_for_another_cluster_gets_confirmation_flags_after_the_t
 ) -> None:
     started: list[Sequence[str]] = []
     monkeypatch.setattr(ChildCommands, "run", lambda self, _fleet, argv: started.append((*self.options, *argv)) or 0)
-    io = ClusterIO(None, ChildCommands(ns), SimpleNamespace(entries=[]), None, ChangeOptions(yes=True), ())
+    io = ClusterIO(
+        None, ChildCommands(ns), SimpleNamespace(header=SimpleNamespace(id="run")), None, ChangeOptions(yes=True), ()
+    )
 
     io.run_command(FilledStep("1", "Restore", pvefleet=(("-H", "@prod", "guest.restore", "100"),)), 0, "text")
 

@@ -14,7 +14,7 @@ from lab.errors import LabError
 
 STEP_TIMEOUT_SECONDS = 240.0
 _PART = re.compile(
-    r"^\*\*(Only if|Before|Run|After)[^*]*:\*\*(.*)\n\n(?:```console\n((?:.+\n)+?)```|((?:- `.+ → .+\n)+))?",
+    r"^\*\*(Only if|Premise|Before|Run|After)[^*]*:\*\*(.*)\n\n(?:```console\n((?:.+\n)+?)```|((?:- `.+ → .+\n)+))?",
     re.MULTILINE,
 )
 _CHECK = re.compile(r"- `+ ?(\S+)# (.+?) ?`+ → (.+)")
@@ -83,6 +83,7 @@ def follow_printed_runbook(lab: Lab, page: str, manual_actions: Mapping[str, Seq
             set(earlier) <= set(done) and all(printed_check_passes(lab, line) for line in lines.get("Only if", ()))
         ):
             continue
+        wait_for_checks(lab, lines.get("Premise", ()), 0)
         wait_for_checks(lab, lines.get("Before", ()), 15)
         answers = "".join(f"{line[5:]}\n" for line in manual_actions[number] if line.startswith("type "))
         for line in (action for action in manual_actions[number] if not action.startswith("type ")):

@@ -11,7 +11,7 @@ from lab.client import Lab
 from lab.scenes import power_off, shell
 from pvefleet.runbooks.conditions import CONDITION_NAMES, Conditions
 from pvefleet.runbooks.print_view import _checks
-from pvefleet.runbooks.values import GuestValue, NodeValue
+from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue, VolumeValue
 from tests.support.paper_runbook import printed_check_passes
 from tests.support.waiting import wait_for_script
 
@@ -40,6 +40,38 @@ class Observer:
         assert max(statuses) in ((0,) if is_met else _NOT_MET), (name, arguments)
         assert all(printed_check_passes(self.lab, line) for line in checks.splitlines()) == is_met, checks
         self.seen.add((name, is_met))
+
+
+def expect_protections(observer: Observer, node: NodeValue, running: GuestValue) -> None:
+    """Test the conditions that verify the protection of data, on a new VM of *node*."""
+    expect, dataset = observer.expect, "rpool/data/vm-900-disk-0"
+    guest = GuestValue("900", node, datasets=(dataset,))
+    job, volume = JobValue("900-0", guest, node.peer), VolumeValue(node, "rpool/data", "vm-900-disk-0")
+
+    def run(command: str) -> None:
+        shell(observer.lab, node.name, command)
+
+    run("qm create 900 --memory 16 --onboot 1 --scsi0 local-zfs:1")
+    expect(False, "moved_off", guest, node)
+    expect(True, "moved_off", guest, node.peer)
+    expect(False, "stopped_without_onboot", guest)
+    expect(False, "stopped_without_onboot", running)
+    run("qm set 900 --onboot 0")
+    expect(True, "stopped_without_onboot", guest)
+    expect(False, "no_volumes", guest, node)
+    expect(False, "renamed", volume)
+    run(f"zfs rename {dataset} rpool/data/old-1-vm-900-disk-0")
+    expect(True, "no_volumes", guest, node)
+    expect(True, "renamed", volume)
+    run(f"pvesr create-local-job 900-0 {node.peer} --schedule yearly")
+    expect(False, "replication_disabled", job, node)
+    run("pvesr disable 900-0")
+    expect(True, "replication_disabled", job, node)
+    run("ha-manager add vm:900 --state ignored")
+    expect(False, "failback_disabled", guest, node)
+    run("ha-manager set vm:900 --failback 0")
+    expect(True, "failback_disabled", guest, node)
+    run("ha-manager remove vm:900")
 
 
 def test_each_runbook_condition_passes_and_fails_as_shell_test_and_as_printed_check(lab: Lab) -> None:
@@ -79,6 +111,7 @@ def test_each_runbook_condition_passes_and_fails_as_shell_test_and_as_printed_ch
     shell(lab, first.name, "install -D /dev/null /etc/network/interfaces.new")
     expect(False, "no_boot_fault", first)
     shell(lab, first.name, "rm /etc/network/interfaces.new")
+    expect_protections(observer, first, running)
 
     power_off(lab, third.name)
     expect(False, "member", third)

@@ -18,7 +18,9 @@ def test_runbook_passes_accepted_timeouts_only_to_commands_that_support_accept(m
     started: list[Sequence[str]] = []
     monkeypatch.setattr(ChildCommands, "run", lambda _self, _fleet, words: started.append(tuple(words)) or 0)
     options = ChangeOptions(accept=("RBK-W-0001=slow", "OUT-W-0004=slow"))
-    surroundings = ClusterIO(None, ChildCommands(ns), SimpleNamespace(entries=[]), None, options, ())
+    surroundings = ClusterIO(
+        None, ChildCommands(ns), SimpleNamespace(header=SimpleNamespace(id="run")), None, options, ()
+    )
     step = FilledStep("1", "Fail over", pvefleet=(("guest.failover", "pve02"), ("cluster.status",)))
 
     for number in (0, 1):

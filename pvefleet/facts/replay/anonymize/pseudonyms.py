@@ -21,7 +21,7 @@ _LENGTH = r"(?:/\d{1,3}(?!\w|\.\d))?"
 _HARMLESS = (
     r"(?<=:)[0-9A-F]{8}:[0-9A-F]{8,9}:[0-9A-F]{8}(?=:)",  # the process and start time in a UPID
     r"(?:(?<=: )|(?<=: [01] ))[5-7][0-9A-F]{7}(?= |$)",  # the end time after a UPID
-    r"20\d{6}-\d{6}-[0-9a-f]{4}",  # a run ID
+    r"20\d{6}-\d{6}-[0-9a-f]{4}(?:-[0-9a-f]{8})?",  # a run ID
     r"20\d\d(?:[-_]\d\d){2,5}",  # the time in the name of a backup or snapshot
     r"(?:0000:)?[0-9a-f]{2}:[01][0-9a-f]\.[0-7]",  # a PCI address
     r"\d(?:\.\d+)?e[-+]\d\d|0\.\d+",  # a fraction, which may be as long as an identifier
