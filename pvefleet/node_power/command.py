@@ -13,11 +13,13 @@ from dataclasses import dataclass, replace
 from pvefleet.app.change import run_context_for
 from pvefleet.app.consent import parse_accepts, require_confirmation_text
 from pvefleet.app.registry import view_of
+from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.bmc import Bmc, Power, PowerReading
 from pvefleet.core.errors import LocalFailure, NodeError, Refused, UsageError
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import Node
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
 from pvefleet.evidence import power as rules
@@ -167,11 +169,25 @@ def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: 
         raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=blockers[0].advice)
     environment = fleet.environment
     require_confirmation_text(report.confirmation, f"power off {entry.name}", confirm=confirm, environment=environment)
+    if not confirm:
+        facts = fleet.facts()
+        _refuse_if_needed_again(entry, facts, report.confirmation)
     log_power_action(fleet, facts, entry.name, f"powering off {entry.pve_name} through its BMC")
     result = power_off.power_off(bmc, clock=environment.monotonic, pause=environment.pause)
     log_power_action(fleet, facts, entry.name, f"powering off {entry.pve_name}: {result.outcome.value}")
     readings = (*report.readings, *result.readings)
     return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
+
+
+def _refuse_if_needed_again(entry: NodeEntry, facts: ClusterFacts, confirmed: str) -> None:
+    """Raise Refused if the node has rejoined, or has become necessary for quorum, while the prompt was open."""
+    viewers, needed = rules.quorate_viewers(facts, entry), rules.quorum_loss_reason(facts, entry)
+    if rules.power_off_confirmation(entry, viewers, needed) not in (confirmed, entry.name):
+        raise Refused(
+            f"refused, no changes were made: the cluster has changed while the prompt was open, "
+            f"and {entry.name} is {'needed for quorum' if needed else 'a quorate member'} now",
+            hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"),
+        )
 
 
 def _plan_power_off(

@@ -250,3 +250,20 @@ def test_node_power_rejects_an_unknown_action_and_an_inapplicable_accept(cluster
         cluster.run_power("off", accept=[UNPLUGGED])
     with pytest.raises(UsageError, match="does not match any finding"):
         cluster.run_power("on", confirm="pve02", accept=[UNPLUGGED])
+
+
+@pytest.mark.slow
+def test_power_off_is_refused_when_the_node_rejoins_during_the_confirmation_prompt(
+    cluster: ClusterWithBmc, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (cluster.directory / "power").write_text("on\n")
+
+    def answer_late(text: str, *_arguments: object, **_options: object) -> str:
+        cluster.stage.world["pve02"].unreachable, cluster.stage.world["pve02"].corosync = None, "running"
+        return text
+
+    monkeypatch.setattr("pvefleet.node_power.command.require_confirmation_text", answer_late)
+
+    with pytest.raises(Refused, match="pve02 is a quorate member now"):
+        cluster.run_power("off")
+    assert cluster.bmc_commands == []
