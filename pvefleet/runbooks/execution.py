@@ -17,7 +17,7 @@ from pvefleet.engine.journal import Entry, awaiting, step_history
 from pvefleet.engine.state_machine import Phase
 from pvefleet.runbooks.conditions import unknown_without_corosync
 from pvefleet.runbooks.filled import Condition, FilledStep
-from pvefleet.runbooks.premise import lost_premise_reason
+from pvefleet.runbooks.premise import is_premise_lost, lost_premise_reason
 from pvefleet.runbooks.protection import protects_data
 
 _BEFORE_TIMEOUT = 15.0
@@ -288,6 +288,11 @@ class RunbookExecutor:
                     step, Phase.INTENT, f"command {number + 1} has the ID {self.io.command_id(step, number)}"
                 )
             outcome = self.io.run_command(step, number, confirm)
+            if outcome.phase == Phase.REFUSED:
+                # The fault may have gone while the command's own prompt was open.
+                is_untouched = number == numbers[0] and not progress.has_acted
+                lost = self._test_premise(step) if is_untouched else self._test_lasting_premise(step)
+                return lost if lost and is_premise_lost(lost.reason) else outcome
             if outcome.phase != Phase.DONE:
                 return outcome
             self.io.record(step, Phase.RESULT, f"command {number + 1}")

@@ -234,6 +234,20 @@ def test_no_run_starts_if_the_fault_has_gone_while_the_first_prompt_was_open(pla
     assert (screen.exit_code, player.runs()) == (3, [])
 
 
+def test_lost_node_advises_closing_if_the_node_returns_while_the_prompt_of_its_command_is_open(player) -> None:
+    player.lose("pve02")
+    unplugged = player.type(LOST_NODE).next_command
+
+    def answer_late(report, **_options) -> str:
+        player.bring_back("pve02")
+        return report.confirmation
+
+    with patch.object(change, "confirm_plan", answer_late):
+        screen = player.type(unplugged)
+
+    assert (screen.next_command.split()[0], player.model.running_on[920]) == ("run.clean", "pve02"), player
+
+
 def test_only_the_screen_with_the_plan_has_its_confirmation_text_on_the_last_line(player: RunbookPlayer) -> None:
     player.lose("pve02")
 
