@@ -128,7 +128,7 @@ class PlanReport:
             *advice* has its condition and the manual actions that come before it.
         impact: the affected guests and their downtime or worst-case data loss, in a few lines.
         packages: the pending package changes on each node; empty if the plan upgrades no packages.
-        advice: what to do first about a refusal.
+        advice: what to do first about a refusal; or the command that applies the plan, if it accepts a risk.
     """
 
     cluster: str
