@@ -98,3 +98,17 @@ def test_plan_is_shown_before_the_last_line_names_its_confirmation_text(dead_nod
     assert exit_code == ExitCode.REFUSED
     assert lines[-1].endswith("--confirm 'pve02 is off, accept data loss'")
     assert sum(line.startswith("Impact: ") for line in lines) == 1
+
+
+def test_stopped_failover_asks_again_whether_the_node_is_off_before_it_is_resumed(dead_node: MemoryBackend) -> None:
+    hook = dead_node.stage.ignore()
+    dead_node.screen("pvefleet guest.failover pve02 --off pve02=unplugged --confirm 'pve02 is off, accept data loss'")
+    hook.remove()
+    run = dead_node.pvefleet(["run.show"]).document["id"]
+
+    exit_code, refused = dead_node.screen(f"pvefleet run.resume {run} --yes")
+
+    assert exit_code == ExitCode.REFUSED
+    assert refused[-3].endswith("the run assumes that these unreachable nodes are still off: pve02")
+    assert refused[-1].strip() == f"fab run.resume {run} --confirm 'pve02 is off' --yes"
+    assert dead_node.screen(refused[-1])[0] == ExitCode.OK

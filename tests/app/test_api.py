@@ -132,3 +132,8 @@ def test_first_python_api_example_in_the_manual_prints_a_plan(
 
     assert names["plan"].procedure == "node.drain"
     assert capsys.readouterr().out
+
+
+def test_api_refuses_a_placeholder_as_the_reason_for_a_risk(cluster: api.Cluster) -> None:
+    with pytest.raises(api.UsageError, match="'REASON' in --accept is a placeholder"):
+        cluster.apply("cluster.restart-corosync", accept=["RST-W-0001=REASON"])

@@ -12,9 +12,10 @@ import pytest
 from fabfile import ns
 from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.next_commands import typed_command, with_typed_options
+from pvefleet.app.next_commands import resumable_without_terminal, typed_command, with_typed_options
 from pvefleet.app.runs import resume_run
 from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
+from pvefleet.core.advice import run_next
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.findings.failover import DATA_LOSS_EXCEEDS_RPO
@@ -56,15 +57,18 @@ def test_first_command_of_each_hint_leads_from_a_refusal_to_the_change(
 
 
 @pytest.mark.slow
-def test_pasting_each_suggested_resume_command_finishes_a_runbook_without_a_terminal(tmp_path: Path) -> None:
+def test_pasting_the_suggested_resume_commands_finishes_a_runbook_without_a_terminal(tmp_path: Path) -> None:
     file = tmp_path / "reload.md"
     file.write_text(RUNBOOK)
     stage = Stage(tmp_path / "stage", make_empty_world())
     fleet, commands = fleet_for_stage(stage, tmp_path / "state"), ChildCommands(ns)
 
     report = run_runbook(fleet, commands, str(file), settings=(), language="en", options=ChangeOptions(yes=True))
-    for _ in range(2):
-        report = resume_run(fleet, report.id, options_of(report.next_command), commands)
+    report = resume_run(fleet, report.id, options_of(report.next_command), commands)
+    # The next command answers no question, so the answer is one of the options above it.
+    assert "--confirm" not in report.next_command
+    (answer,) = (step.command for step in report.advice if "2 yes" in step.arguments)
+    report = resume_run(fleet, report.id, options_of(answer), commands)
 
     assert (report.state, stage.commands_run) == (RunState.DONE, [("pve01", "systemctl reload pveproxy")])
 
@@ -78,6 +82,19 @@ def test_suggested_accept_command_keeps_the_options_that_limit_a_failover() -> N
 
     command = "fab guest.failover pve02 --guests 105 --off pve02=unplugged --accept FOV-W-0010:105=REASON"
     assert (finding.commands, finding.fix.endswith(f": {command}")) == ((command,), True)
+
+
+def test_statement_that_a_node_is_off_is_offered_for_a_resume_but_is_not_in_the_next_command() -> None:
+    run = RunReport("r", "lab", "guest.failover", RunState.PAUSED, "me", "", ())
+    paused = replace(run, next_command="fab run.resume r", advice=run_next("fab run.resume r"))
+
+    report = resumable_without_terminal(paused, "pve02 is off")
+
+    assert report.next_command == "fab run.resume r --yes"
+    assert [(step.command, bool(step.condition)) for step in report.advice] == [
+        ("fab run.resume r --confirm 'pve02 is off' --yes", True),
+        ("fab run.resume r --yes", False),
+    ]
 
 
 def test_wizard_command_is_not_suggested_for_repeating_a_change_that_it_started() -> None:
