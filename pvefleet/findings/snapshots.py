@@ -328,12 +328,8 @@ GUEST_INCOMPLETE = Kind(
     "The task that was creating or destroying the guest was killed. Disks may be missing or only partly written. "
     "Without the lock, Proxmox VE would start the guest anyway.",
     remark("The guest must be created again. Its disks may be the only copy if the task was an import or a restore"),
-    native_step(
-        "destroy it on {node}",
-        "{program} destroy {subject}",
-        node="{node}",
-        condition="After unlocking, and if you do not need its disks",
-    ),
+    manual_step("destroy the guest", condition="After unlocking, and if you do not need its disks"),
+    native_step("First list its disks on {node}", "{program} config {subject}", node="{node}"),
 )
 
 GUESTS_SKIPPED_STATUS_UNKNOWN = Kind(
@@ -350,7 +346,7 @@ SNAPSHOT_IN_USE = Kind(
     "ZFS does not destroy such a snapshot, and Proxmox VE would leave it partly deleted. Backup tools hold the base of "
     "their next incremental transfer. Pruning skips a snapshot if a line of its description starts with 'keep'.",
     manual_step("Keep the snapshot if a backup tool needs the hold, or if the clone's data is needed"),
-    native_step("remove each listed hold and clone on {node}", "zfs {arguments}", node="{node}", condition="Otherwise"),
+    native_step("release each listed hold on {node}", "zfs release {arguments}", node="{node}", condition="Otherwise"),
 )
 
 BOOKMARKS_BLOCK_ROLLBACK = Kind(
@@ -359,7 +355,8 @@ BOOKMARKS_BLOCK_ROLLBACK = Kind(
     "Proxmox VE would stop the guest, fail, and leave it locked. A bookmark contains no data, but tools such as "
     "syncoid and zrepl use it as the base of their next incremental transfer.",
     remark("The tool that created the bookmarks may need a full transfer after the rollback"),
-    native_step("Delete them on {node}", "zfs destroy {name}", node="{node}"),
+    manual_step("delete each listed bookmark with zfs destroy", condition="If no tool needs them"),
+    native_step("First review them on {node}", "zfs list -t bookmark -o name,creation {arguments}", node="{node}"),
 )
 
 REPLICA_SNAPSHOT_IN_USE = Kind(
@@ -369,7 +366,7 @@ REPLICA_SNAPSHOT_IN_USE = Kind(
     "every run of the job fails until the hold or clone is removed.",
     accept_step("SNT-W-0037:{subject}", condition="To let replication fail"),
     manual_step("Keep the snapshot if a backup tool needs the hold, or if the clone's data is needed"),
-    native_step("remove each listed hold and clone on {node}", "zfs {arguments}", node="{node}", condition="Otherwise"),
+    native_step("release each listed hold on {node}", "zfs release {arguments}", node="{node}", condition="Otherwise"),
     acceptable=True,
 )
 

@@ -5,9 +5,8 @@ Proxmox VE checks none of them. It fails only after it has marked the snapshot a
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
@@ -16,6 +15,7 @@ from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.cluster.replicas.target_only import replicated_datasets
 from pvefleet.cluster.replicas.volumes import REPLICABLE, dataset_of
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core.advice import manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -27,6 +27,11 @@ from pvefleet.guests.storages import volumes_of
 
 RollbackPoints = tuple[tuple[str, int], ...]
 """Each dataset of a rollback, with the transaction group of the snapshot that it is rolled back to."""
+_REVIEW_CLONES = (
+    manual_step("delete the clones with zfs destroy", condition="If no guest or tool uses them"),
+    native_step("First review them on {node}", "zfs list -o name,origin,used,mountpoint {arguments}", node="{node}"),
+)
+"""A clone has its own data, and no listing shows who needs that data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,11 +229,8 @@ def _describe(reference: Reference) -> Iterator[str]:
 
 def _bookmark_finding(guest: Guest, name: str, bookmarks: Sequence[str]) -> Finding:
     message = f"cannot roll back guest {guest.vmid}: its disks have ZFS bookmarks newer than snapshot {name}"
-    # zfs destroy takes one bookmark at a time.
-    *remarks, destroy = BOOKMARKS_BLOCK_ROLLBACK.fix
-    command = " && ".join(shlex.join(("zfs", "destroy", bookmark)) for bookmark in bookmarks)
-    fix = (*remarks, replace(destroy, command=command))
-    return BOOKMARKS_BLOCK_ROLLBACK.finding(str(guest.vmid), message, bookmarks, fix=fix, node=guest.node)
+    datasets = sorted({bookmark.partition("#")[0] for bookmark in bookmarks})
+    return BOOKMARKS_BLOCK_ROLLBACK.finding(str(guest.vmid), message, bookmarks, node=guest.node, arguments=datasets)
 
 
 def _in_use_finding(guest: Guest, name: str, node: str, references: Sequence[Reference]) -> Finding:
@@ -241,8 +243,9 @@ def _in_use_finding(guest: Guest, name: str, node: str, references: Sequence[Ref
         kind = REPLICA_SNAPSHOT_IN_USE
         message = f"deleting snapshot {name} would break the replication of guest {guest.vmid}: it has {cause}"
     if tag:
-        arguments = ["release", tag, *(reference.name for reference in references if tag in reference.holds)]
+        fix, arguments = kind.fix, [tag, *(reference.name for reference in references if tag in reference.holds)]
     else:
-        arguments = ["destroy", references[0].clones[0]]
+        fix = (*kind.fix[:-1], *_REVIEW_CLONES)
+        arguments = [clone for reference in references for clone in reference.clones]
     evidence = [line for reference in references for line in _describe(reference)]
-    return kind.finding(f"{guest.vmid}/{name}", message, evidence, node=node, arguments=arguments)
+    return kind.finding(f"{guest.vmid}/{name}", message, evidence, fix=fix, node=node, arguments=arguments)

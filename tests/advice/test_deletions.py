@@ -48,9 +48,6 @@ MAY_SPELL_A_DELETION = {
     "replication/steps.py",
     "snapshots/node_tasks.py",
     "snapshots/rollback.py",
-    # These have the KNOWN_VIOLATIONS of the rule.
-    "findings/snapshots.py",
-    "snapshots/references.py",
     # This recognizes the native commands that an operator types.
     "app/guesses/native.py",
 }

@@ -84,7 +84,7 @@ def test_a_zfs_hold_or_clone_blocks_the_deletion_of_a_snapshot(
     cloned = plan(answer(world_with_three_snapshots(), f"{DISK}@two\t1001\t0\trpool/inspect\n"), procedure, *accepts)
 
     assert blocker(held, "SNT-E-0035:100/two").commands == (f"zfs release 'off site' {DISK}@two",)
-    assert blocker(cloned, "SNT-E-0035:100/two").commands == ("zfs destroy rpool/inspect",)
+    assert blocker(cloned, "SNT-E-0035:100/two").commands == ("zfs list -o name,origin,used,mountpoint rpool/inspect",)
 
 
 @DELETES_TWO
@@ -150,7 +150,7 @@ def test_newer_bookmarks_block_a_rollback_except_on_the_replica() -> None:
 
     finding = blocker(plan(answer(world_with_three_snapshots(), rows), make_rollback()), "SNT-E-0036:100")
 
-    assert finding.commands == (f"zfs destroy '{DISK}#a' && zfs destroy '{DISK}#b'",)
+    assert finding.commands == (f"zfs list -t bookmark -o name,creation {DISK}",)
     assert plan(answer(replicated(), rows, node="pve02"), make_rollback()).report.refusals == ()
 
 

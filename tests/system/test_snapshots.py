@@ -201,9 +201,7 @@ def test_refused_rollback_does_not_stop_the_running_vm(operator: Operator, lab: 
     refused("SNT-E-0022")
 
 
-def test_suggested_commands_remove_the_zfs_bookmark_and_hold_that_block_snapshot_tasks(
-    operator: Operator, lab: Lab
-) -> None:
+def test_advice_removes_the_zfs_bookmark_and_hold_that_block_snapshot_tasks(operator: Operator, lab: Lab) -> None:
     disk = "rpool/data/vm-100-disk-0"
     setup = f"""set -e
 qm snapshot 100 pinned; zfs hold offsite {disk}@pinned
@@ -211,10 +209,11 @@ zfs snapshot {disk}@later; zfs bookmark {disk}@later {disk}#later; zfs destroy {
 """
     assert lab.exec("pve01", ["sh", "-c", setup])[0] == 0
 
-    for task, code in (("snapshot.rollback", "SNT-E-0036"), ("snapshot.delete", "SNT-E-0035")):
+    cases = (("snapshot.rollback", "SNT-E-0036", f"zfs destroy {disk}#later"), ("snapshot.delete", "SNT-E-0035", ":"))
+    for task, code, manual_action in cases:
         plan = operator.fab(task, "100", "pinned", "--plan", "--json")
         (finding,) = (finding for finding in plan.document["findings"] if finding["code"] == code)
-        assert lab.exec("pve01", ["sh", "-c", finding["commands"][-1]])[0] == 0
+        assert lab.exec("pve01", ["sh", "-c", f"{finding['commands'][-1]} && {manual_action}"])[0] == 0
         assert operator.fab(task, "100", "pinned", "--plan", "--json").document["refusals"] == []
 
 

@@ -32,9 +32,6 @@ PASTABLE_DELETION = re.compile(rf"{DELETING_COMMAND.pattern}(?: -[-\w]+)* (?:\S*
 _REMOVES_GUEST_FILES = re.compile(r"(?<![\w-])rm [^&;|]*(?:/etc/pve/nodes|/qemu-server/|/lxc/|/images/|/dump/)")
 _SAVES_A_COPY = re.compile(r"cp -r /etc/pve/nodes\S* \S.*&& rm ")
 
-KNOWN_VIOLATIONS = frozenset({"SNT-W-0034", "SNT-E-0035", "SNT-E-0036", "SNT-W-0037"})
-"""The findings whose fixes still delete a guest, a clone or a bookmark without proof."""
-
 _proven: set[str] = set()
 """The commands that a Deletion has released in this process."""
 _proven_command = vars(Deletion)["proven_command"].fget
@@ -58,9 +55,6 @@ def is_deleting(command: str) -> bool:
 
 def violations(advice: Advice) -> Iterator[str]:
     """Yield one sentence for each command of *advice* that deletes something without proof."""
-    if advice.origin in KNOWN_VIOLATIONS:
-        # A plan or refusal repeats the commands of its findings.
-        _proven.update(step.command for step in advice.steps)
     for step in advice.steps:
         if step.kind is NextStepKind.NATIVE and is_deleting(step.command) and step.command not in _proven:
             yield f"`{step.command}` deletes something, but is not the proven command of a Deletion"
