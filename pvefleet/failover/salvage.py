@@ -7,7 +7,7 @@ snapshot or clone would not be enough, because the received stream replaces the 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
@@ -84,26 +84,34 @@ def volumes_to_salvage(facts: ClusterFacts, node: str, selector: str) -> tuple[S
     # HA leaves the job of a recovered guest enabled. The guest did run on the node, so even a small write counts.
     displaced = {guest.job.id for guest in displaced_guests(facts, node)}
     jobs = tuple(replace(job, disabled=True) if job.id in displaced else job for job in view.jobs)
-    strict = replace(view, jobs=jobs)
+    strict, stopped = replace(view, jobs=jobs), {job.id for job in jobs if job.disabled}
     found: list[SalvagedVolume] = []
     for vmid, (owner, _) in sorted((view.guests or {}).items()):
         owner_pool = pools.get(owner)
         # If the owner lacks the disks, these volumes are the guest's last copy and must keep their names.
         if vmid not in chosen or owner == node or owner_pool is None or disks_missing_on_owner(facts, vmid):
             continue
-        if data := target_only_data_in_pools(strict, leading.get(vmid, f"{vmid}-0"), (owner, owner_pool), (node, pool)):
-            stale = {volume.dataset for volume in data if volume.stale}
-            found += [_salvaged_volume(vmid, dataset, pool) for dataset in _old_disks(view, vmid, pool, stale)]
+        job = leading.get(vmid, f"{vmid}-0")
+        data = target_only_data_in_pools(strict, job, (owner, owner_pool), (node, pool))
+        if data is None:
+            continue
+        volumes = replicated_datasets(vmid, view.configs[vmid], view.storages)
+        detached = _detached_disks(view, vmid, volumes, pool, stale={volume.dataset for volume in data if volume.stale})
+        # No run deletes a disk that was added after the last replication, but nothing refers to that data any more.
+        if data or (detached and job in stopped):
+            datasets = (*(dataset for dataset in volumes.values() if dataset in pool.datasets), *detached)
+            found += [_salvaged_volume(vmid, dataset, pool) for dataset in datasets]
     return tuple(found)
 
 
-def _old_disks(view: ReplicationView, vmid: int, pool: Pool, stale: Collection[str]) -> list[str]:
-    """Return the guest's replicated disks in *pool*, its *stale* disks, and its disks that no guest refers to.
+def _detached_disks(
+    view: ReplicationView, vmid: int, volumes: Mapping[str, str], pool: Pool, *, stale: Collection[str]
+) -> list[str]:
+    """Return the guest's other disks in *pool* that are *stale*, or that no guest refers to.
 
     A disk that another guest of that node uses keeps its name.
     """
-    volumes = replicated_datasets(vmid, view.configs[vmid], view.storages or {})
-    datasets = [dataset for dataset in volumes.values() if dataset in pool.datasets]
+    datasets = []
     for dataset, volume in other_disks(view, vmid, volumes, pool).items():
         users = [other for other, conf in view.configs.items() if refers_to(conf, volume)]
         is_in_use = any(view.node_of(user) == pool.node for user in users)

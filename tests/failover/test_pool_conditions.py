@@ -184,15 +184,19 @@ def test_an_unreplicated_snapshot_needs_salvage_and_blocks_enabling_its_replicat
 
 
 @pytest.mark.slow
-def test_salvage_saves_a_detached_disk_but_not_one_that_another_guest_uses(stage: Stage) -> None:
+@pytest.mark.parametrize("was_replicated", [True, False])
+def test_salvage_saves_a_detached_disk_but_not_one_that_another_guest_uses(stage: Stage, was_replicated: bool) -> None:
+    """A replication deletes only the detached disks that have a snapshot of its job."""
     stage.world.pools.volume("pve02", "vm-101-disk-1")
+    if was_replicated:
+        stage.world.pools.snapshot("vm-101-disk-1", f"__replicate_101-0_{int(NOW) - 60}__", 60, "pve02")
     stage.world.pools.volume("pve02", "vm-101-disk-2")
     stage.world.vm(200, "pve02", "scsi0: local-zfs:vm-101-disk-2,size=4G\n")
-    assert plan(stage, EnableJob("101-0")).refusals == ("JOB-E-0005:101-0",)
+    assert plan(stage, EnableJob("101-0")).refusals == ("JOB-E-0005:101-0",) * was_replicated
 
     run(stage, Salvage("pve02", "101"))
 
-    assert salvaged(stage) == ["vm-101-disk-0", "vm-101-disk-1"]
+    assert sorted(salvaged(stage)) == ["vm-101-disk-0", "vm-101-disk-1"]
 
 
 def test_salvage_reports_a_disk_that_never_reached_the_new_owner(stage: Stage) -> None:

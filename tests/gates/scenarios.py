@@ -27,7 +27,7 @@ from tests.support import (
     stopped_ha_stage,
     trial_stage,
 )
-from tests.support.failover_stage import make_proof
+from tests.support.failover_stage import make_failback_stage, make_proof
 from tests.support.in_memory.programs import corosync
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.backups import vm_config
@@ -109,6 +109,12 @@ def _with_ha_guest_on_dead_node(stage: Any) -> None:
 
 def _with_enabled_job(stage: Any) -> None:
     stage.run("pve03", "pvesr enable 101-0")
+
+
+def _with_failback_over_data(stage: Any) -> None:
+    stage.world.add("vm:100", "pve03")
+    stage.world.node_affinity("home", "vm:100", "pve02:2,pve03:1")
+    stage.world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
 
 
 def _with_guest_without_disks(stage: Any) -> None:
@@ -253,6 +259,7 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "cluster.shutdown, HA disarmed, Ceph": variant(
         "cluster.shutdown", lambda stage: disarm(stage, "ignore"), _with_ceph
     ),
+    "ha.arm, unreplicated data": variant("ha.arm", _with_failback_over_data, on=make_failback_stage),
     "cluster.start, Ceph": variant("cluster.start", _with_leftover_noout, ceph=CephBefore(False, (0, 1), ("pve01",))),
     "guest.failback, unreplicated data accepted": variant(
         "guest.failback",
