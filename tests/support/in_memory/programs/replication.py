@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 SCHEDULER_SECONDS = 60.0
 """The time between two passes of the scheduler."""
-_VOLUME_NAME = re.compile(r"local-zfs:([\w/-]+)")
+_VOLUME_NAME = re.compile(r"[:/]((?:vm|base|subvol|basevol)-\d+-[\w-]+)")
 """A job also replicates the unused volumes, and the volumes that only a snapshot refers to."""
 
 
