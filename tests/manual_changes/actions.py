@@ -7,7 +7,8 @@ model as the native commands would, including their entries in the task log, and
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Any
@@ -40,6 +41,7 @@ class Ledger:
     Attributes:
         writes: the node on which each guest has last written.
         guests: the VMIDs of the new guests.
+        started: the VMIDs of the guests that were started.
         snapshots: the VMID, the name and the time of each new snapshot.
         jobs: the IDs of the new replication jobs.
         tasks: the lock that a live task holds, by VMID.
@@ -47,6 +49,7 @@ class Ledger:
 
     writes: dict[int, str] = field(default_factory=dict)
     guests: set[int] = field(default_factory=set)
+    started: set[int] = field(default_factory=set)
     snapshots: set[tuple[int, str, str]] = field(default_factory=set)
     jobs: set[str] = field(default_factory=set)
     tasks: dict[int, str] = field(default_factory=dict)
@@ -75,6 +78,13 @@ class Person:
         """The guests on the nodes that are up."""
         return [guest for guest in guests_of(self.world).values() if guest.is_reachable]
 
+    @contextmanager
+    def at_own_risk(self) -> Iterator[None]:
+        """Switch the data invariant off, because a loss that the person causes is no fault of the run."""
+        accepted, self.stage.may_lose_data = self.stage.may_lose_data, {*self.start.owners, *self.goal.world.owners}
+        yield
+        self.stage.may_lose_data = accepted
+
     def wait(self, seconds: float) -> None:
         """Let time pass, in which the running guests write and the scheduler reverses the jobs of moved guests."""
         self.stage.advance_time(seconds)
@@ -101,6 +111,7 @@ class Person:
             return
         guest.statuses[guest.vmid] = "running" if running else "stopped"
         self.log(guest, "start" if running else "shutdown")
+        self.ledger.started |= {guest.vmid} if running else set()
         if service := self._ha_service(guest):
             state = "started" if running else "stopped"
             self.world.set_ha_options(guest.sid, state=state)
@@ -295,6 +306,39 @@ def start_guests_from_replicas(person: Person) -> None:
             person.set_power(person.move_config(guest, target), running=True)
 
 
+def fail_over_and_protect(person: Person) -> None:
+    """Start the guests from their replicas, and keep the jobs and HA from overwriting the data on the former nodes."""
+    before = guests_of(person.world)
+    start_guests_from_replicas(person)
+    jobs = jobs_of(person.world)
+    for guest in person.guests:
+        if guest.node == before[guest.vmid].node:
+            continue
+        for job in jobs.values():
+            job.options |= {"disable": "1"} if job.guest == guest.vmid else {}
+        if guest.sid in section.parse(person.world.ha.resources):
+            person.world.set_ha_options(guest.sid, failback="0")
+    save_jobs(person.world, jobs)
+
+
+def rename_disks(person: Person) -> None:
+    """Move each disk to a new volume on the guest's node. The replicas keep the old name and become stale."""
+    for guest in person.guests:
+        volumes, confs = person.world.pools.volumes.get(guest.node, {}), person.world.shared.confs
+        for dataset, volume in guest.volumes().items():
+            if "-disk-" in dataset and "lock" not in guest.conf.options:
+                old, new = dataset.rpartition("/")[2], dataset.replace("-disk-", "-disk-1")
+                volume.snapshots = [entry for entry in volume.snapshots if not entry[0].startswith("__replicate_")]
+                volumes[new] = volumes.pop(dataset)
+                confs[guest.place] = re.sub(rf"{old}\b", new.rpartition("/")[2], confs[guest.place])
+
+
+def fail_over_and_rename_disks(person: Person) -> None:
+    """Leave unreplicated data in volumes that the guests no longer refer to, as a restore on another node does."""
+    fail_over_and_protect(person)
+    rename_disks(person)
+
+
 def start_tasks(person: Person) -> None:
     """Start a task that locks each guest. If the guest had a lock before the run, the task takes the same lock."""
     before = guests_of(person.start)
@@ -406,6 +450,9 @@ ACTIONS: tuple[Action, ...] = (
     use_guests_for_an_hour,
     migrate_guests,
     start_guests_from_replicas,
+    fail_over_and_protect,
+    rename_disks,
+    fail_over_and_rename_disks,
     start_tasks,
     recreate_guests,
     recreate_snapshots,

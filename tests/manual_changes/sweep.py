@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
@@ -21,19 +21,20 @@ from pvefleet.core.errors import PvefleetError, Refused
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.engine.planning import Planned
 from pvefleet.engine.run_context import RunContext
 from tests.gates.capture import Scenario
 from tests.manual_changes import oracle
 from tests.manual_changes.actions import DAY, Action, Ledger, Person, do_nothing
+from tests.manual_changes.aftermath import SETTLING_SECONDS, collected_violations, let_proxmox_work
 from tests.manual_changes.model import is_up, log_tasks, native_commands, power_on, remaining_commands
 from tests.support.failed_runs import with_failing_commands
 from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.stage_operator import StageOperator
 
 RUN = "20261121-035000-0001"
 """This differs from the ID of any run with which a scenario prepares its cluster."""
-SETTLING_SECONDS = 300
-"""The time in which the commands that are still running on the nodes take effect."""
 _MAX_COMMANDS = 6
 
 
@@ -47,13 +48,28 @@ class Ending(StrEnum):
 
 @dataclass(frozen=True)
 class Stop:
-    """A step after which the process is killed, or whose commands fail."""
+    """A step after which the process is killed, or whose commands fail. *command* is the index of the only one."""
 
     step: str
     killed: bool
+    command: int | None = None
 
     def __str__(self) -> str:
-        return f"{'killed after' if self.killed else 'failed at'} {self.step}"
+        command = "" if self.command is None else f"command {self.command} of "
+        return f"{'killed after' if self.killed else 'failed at'} {command}{self.step}"
+
+
+def stops_of(plan: Planned, ended_at: Mapping[str, int]) -> list[Stop]:
+    """Return every way to stop a run whose steps have ended at the kill points *ended_at*.
+
+    Steps that end in the same poll share one kill.
+    """
+    last_of_poll = {kill_point: step for step, kill_point in ended_at.items()}
+    stops = [Stop(step, killed=True) for step in last_of_poll.values()]
+    stops += [Stop(step, killed=False) for step in ended_at]
+    for step in (step for lane in plan.lanes for step in lane.steps if step.id in ended_at and len(step.act) > 1):
+        stops += [Stop(step.id, killed=False, command=index) for index in range(len(step.act))]
+    return stops
 
 
 class SavedStage:
@@ -101,7 +117,7 @@ class Sweep:
         start: the cluster model before the run.
         goal: the cluster after an undisturbed run.
         can_succeed: the undisturbed run has no failure. Some scenarios have a guest that the run must leave out.
-        stops: every way to stop the run. Steps that end in the same poll share one kill.
+        stops: every way to stop the run.
     """
 
     def __init__(self, scenario: Scenario, directory: Path) -> None:
@@ -114,13 +130,12 @@ class Sweep:
             if event.step and event.phase == "done" and not event.check_only:
                 ended_at[event.step] = process.kill_points_passed
 
-        state = self._run(process, scenario.plan(self.goal), note_end).state
+        plan = scenario.plan(self.goal)
+        state = self._run(process, plan, note_end).state
         assert state in (RunState.DONE, RunState.PARTLY)
         self.can_succeed = state is RunState.DONE
         self.goal.advance_time(SETTLING_SECONDS)
-        last_of_poll = {kill_point: step for step, kill_point in ended_at.items()}
-        self.stops = [Stop(step, killed=True) for step in last_of_poll.values()]
-        self.stops += [Stop(step, killed=False) for step in ended_at]
+        self.stops = stops_of(plan, ended_at)
         effects = oracle.Effects(self.start, self.goal.world, native_commands(self.goal))
         self.accepted_overwrites = set(oracle.overwriting_jobs(effects))
 
@@ -128,13 +143,16 @@ class Sweep:
         context = replace(_run_context(process, self.scenario.secret), on_event=on_event)
         return runs.start(plan, context, RUN, confirmed=plan.report.confirmation)
 
-    def stopped(self, stop: Stop) -> SavedStage:
-        """Return the cluster a few minutes after the run has stopped."""
+    def new_stage(self) -> Stage:
+        """Return the cluster before the run."""
         shutil.rmtree(self._directory / "cluster", ignore_errors=True)
         stage = self.scenario.make_stage(self._directory / "cluster")
         log_tasks(stage)
-        # The oracle judges the loss of data, because it knows what the person has caused or confirmed.
-        stage.may_lose_data |= {*self.start.owners, *self.goal.world.owners}
+        return stage
+
+    def stopped(self, stop: Stop) -> SavedStage:
+        """Return the cluster a few minutes after the run has stopped."""
+        stage = self.new_stage()
         process, plan = stage.process("operator"), self.scenario.plan(stage)
 
         def kill(event: RunEvent) -> None:
@@ -142,7 +160,7 @@ class Sweep:
                 process.die()
 
         with suppress(Killed):
-            self._run(process, plan if stop.killed else with_failing_commands(plan, stop.step), kill)
+            self._run(process, plan if stop.killed else with_failing_commands(plan, stop.step, stop.command), kill)
         stage.advance_time(SETTLING_SECONDS)
         return SavedStage(stage, "stopped")
 
@@ -165,16 +183,19 @@ class Sweep:
         stage = stopped.copy()
         old, fingerprint = oracle.settings(stage.world), stage.world.fingerprint
         person = Person(stage, self.start, self.goal)
-        action(person)
-        if action is not do_nothing and stage.world.fingerprint == fingerprint:
-            return None
-        person.wait(DAY)
+        with person.at_own_risk():
+            action(person)
+            if action is not do_nothing and stage.world.fingerprint == fingerprint:
+                return None
+            person.wait(DAY)
         start, new, goal = (oracle.settings(world) for world in (self.start, stage.world, self.goal.world))
         keys = {*old, *new}
         set_back = {
             key: old.get(key) for key in keys if goal.get(key) == old.get(key) not in (new.get(key), start.get(key))
         }
-        return ChangedCluster(self, SavedStage(stage, "changed"), person.ledger, set_back, action is do_nothing)
+        saved, is_untouched = SavedStage(stage, "changed"), action is do_nothing
+        doomed = frozenset(() if is_untouched else let_proxmox_work(saved.copy()))
+        return ChangedCluster(self, saved, person.ledger, set_back, is_untouched, doomed)
 
 
 @dataclass(frozen=True)
@@ -191,12 +212,22 @@ class Outcome:
     had_steps: bool
 
 
+def expect_no_faults(outcomes: Mapping[str, Outcome]) -> None:
+    """Fail with the name, the faults and the transcript of each case that has a fault."""
+    failures = [
+        f"{name}: {'; '.join(case.faults)}\n{case.transcript}" for name, case in outcomes.items() if case.faults
+    ]
+    assert outcomes
+    assert not failures, "\n\n".join(failures)
+
+
 @dataclass(frozen=True)
 class ChangedCluster:
     """A cluster a day after a manual action.
 
     Attributes:
         set_back: the lasting values that the run had set, and that the person has changed again.
+        doomed: the invariants that the person's action breaks even if nobody returns to the run.
     """
 
     sweep: Sweep
@@ -204,19 +235,24 @@ class ChangedCluster:
     ledger: Ledger
     set_back: dict[str, object]
     is_untouched: bool
+    doomed: frozenset[str]
 
     def play(self, ending: Ending) -> Outcome:
         """Return to the run with *ending*, and follow the advice."""
         with pytest.MonkeyPatch.context() as monkeypatch:
             # This stands for --off, because the probes of a node that is down run in real time.
             monkeypatch.setattr(run_commands, "require_down", lambda *_arguments: None)
-            session = _Session(self, _Operator(self.saved.copy(), monkeypatch, confirms=False))
+            session = _Session(self, Operator(self.saved.copy(), monkeypatch, confirms=False))
             session.operator.secret = self.sweep.scenario.secret
             session.close_run(ending)
+        session.violations += let_proxmox_work(session.operator.stage)
+        session.faults += [violation for violation in session.violations if violation not in self.doomed]
         return Outcome(session.faults, "\n".join(session.operator.transcript), session.had_steps)
 
 
-class _Operator(StageOperator):
+class Operator(StageOperator):
+    """An operator whose waits take few polls, and who enters *secret* when a command asks for one."""
+
     secret = ""
 
     def context(self, *_args: object, **_options: object) -> RunContext:
@@ -230,6 +266,7 @@ class _Session:
     cluster: ChangedCluster
     operator: StageOperator
     faults: list[str] = field(default_factory=list)
+    violations: list[str] = field(default_factory=list)
     had_steps: bool = False
 
     def close_run(self, ending: Ending) -> None:
@@ -311,8 +348,10 @@ class _Session:
         """Run a command and record its harm."""
         stage, ledger = self.operator.stage, self.cluster.ledger
         before, first_command = deepcopy(stage.world), len(stage.commands_run)
-        self.operator.type(line)
-        stage.advance_time(SETTLING_SECONDS)
+        with collected_violations(stage) as violations:
+            self.operator.type(line)
+            stage.advance_time(SETTLING_SECONDS)
+        self.violations += violations
         events = self.operator.process.events
         self.had_steps |= any(event.step for event in events) or "--confirm" in line
         effects = oracle.Effects(before, stage.world, native_commands(stage, first_command))

@@ -1,4 +1,4 @@
-"""The sweep notices if one of the engine's rules for manual changes is removed."""
+"""The sweep notices if one of the engine's rules for manual changes or unreplicated data is removed."""
 
 from __future__ import annotations
 
@@ -8,11 +8,21 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.verdict import MET
-from pvefleet.engine import reverts
+from pvefleet.engine import manual_changes, reverts, unreplicated_data
 from pvefleet.engine.identity_gates import ExpectedObjects
 from pvefleet.engine.manual_changes import ManualChanges
 from pvefleet.failover import takeover_steps
 from tests.manual_changes import actions
+from tests.manual_changes.command_lines import COMMAND_LINES, SNAPSHOT
+from tests.manual_changes.open_prompt import play_open_prompt
+from tests.manual_changes.returned_node import (
+    HISTORIES,
+    Case,
+    ReturnedNodeSweep,
+    frozen,
+    make_healthy_stage,
+    returned_cluster,
+)
 from tests.manual_changes.scenarios import SCENARIOS
 from tests.manual_changes.sweep import ChangedCluster, Ending, Stop, Sweep
 
@@ -63,3 +73,52 @@ def test_the_sweep_fails_if_a_revert_has_no_data_check(tmp_path: Path, monkeypat
     monkeypatch.setattr(takeover_steps, "reenabling_loses_no_data", lambda *_arguments, **_options: MET)
 
     assert "job 101-1 was enabled over unreplicated data on pve02" in case.play(Ending.CLEAN).faults
+
+
+def remove_data_hazard(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(unreplicated_data, "overwrite_findings", lambda *_arguments: ())
+
+
+@pytest.mark.parametrize(
+    ("history", "line"),
+    [
+        ("HA guest without failback", "ha.set 100 --failback yes"),
+        ("restored to another disk name", "replication.delete 100-0"),
+    ],
+)
+def test_the_sweep_fails_if_a_change_is_not_checked_for_unreplicated_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, history: str, line: str
+) -> None:
+    saved, transcript = returned_cluster(tmp_path, HISTORIES[history])
+    sweep = ReturnedNodeSweep(saved, line, transcript)
+    assert line in COMMAND_LINES
+    assert sweep.play(Case()).faults == []
+
+    remove_data_hazard(monkeypatch)
+
+    assert "the unreplicated data of guest 100 is gone" in sweep.play(Case()).faults
+
+
+def test_the_sweep_fails_if_an_abort_is_not_checked_for_unreplicated_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    saved = frozen(make_healthy_stage(tmp_path / "cluster", ha=True))
+    sweep = ReturnedNodeSweep(saved, f"snapshot.rollback 100 {SNAPSHOT}", fails_later=True)
+    case = Case(Stop("ha/ignore/vm:100", killed=True), Ending.CLEAN)
+    assert sweep.play(case).faults == []
+
+    remove_data_hazard(monkeypatch)
+
+    assert "the unreplicated data of guest 100 is gone" in sweep.play(case).faults
+
+
+def test_the_sweep_fails_if_a_prompt_outlives_the_state_that_it_showed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sweep = Sweep(SCENARIOS["snapshot.rollback --start, no HA"], tmp_path)
+    assert play_open_prompt(sweep, actions.finish_the_job).faults == []
+
+    monkeypatch.setattr(manual_changes, "why_outdated", lambda *_arguments: iter(()))
+
+    faults = play_open_prompt(sweep, actions.finish_the_job).faults
+    assert any("the new data of guest 100 was discarded" in fault for fault in faults)

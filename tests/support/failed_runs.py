@@ -38,12 +38,16 @@ def find_leftover(call: str, ending: Ending, name: str) -> Leftover:
     return next(leftover for leftover in leftovers_of(call) if (leftover.ending, leftover.name) == (ending, name))
 
 
-def with_failing_commands(plan: Planned, step_id: str) -> Planned:
-    """Return *plan* with commands in one step that fail without any effect."""
+def with_failing_commands(plan: Planned, step_id: str, only: int | None = None) -> Planned:
+    """Return *plan* with commands in one step that fail without any effect: all, or the one with the index *only*."""
+    argv = ("/bin/sh", "-c", "echo injected failure; exit 255")
 
     def failing(step: Step) -> Step:
-        nodes = dict.fromkeys(command.node for command in step.act)
-        commands = tuple(Command(node, ("/bin/sh", "-c", "echo injected failure; exit 255"), 5.0) for node in nodes)
+        if only is None:
+            nodes = dict.fromkeys(command.node for command in step.act)
+            commands = tuple(Command(node, argv, 5.0) for node in nodes)
+        else:
+            commands = (*step.act[:only], replace(step.act[only], argv=argv), *step.act[only + 1 :])
         return replace(step, act=commands, remedy=None, timeout=min(step.timeout, 30.0))
 
     return replace(
