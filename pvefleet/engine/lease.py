@@ -97,7 +97,11 @@ def take(
         while waiting:
             group, waiting = (waiting, []) if holders else (waiting[:1], waiting[1:])
             attempted += group
-            for node, outcome in zip(group, on_nodes(ask, group, REQUEST_TIMEOUT), strict=True):
+            outcomes = on_nodes(ask, group, REQUEST_TIMEOUT)
+            # A release would take the lease and the lock from another process that has resumed the same run.
+            taken_over = {answer.node for answer in outcomes if answer.value and answer.value.exit == GuardStatus.STALE}
+            attempted = [node for node in attempted if node.name not in taken_over]
+            for node, outcome in zip(group, outcomes, strict=True):
                 result = outcome.value
                 if result is not None and result.exit == GuardStatus.DISK and node.name in optional:
                     left_out[node.name] = _last_line(result)

@@ -24,10 +24,13 @@ def test_only_the_first_of_two_resumes_with_the_same_epoch_gets_the_lease(tmp_pa
     stage = Stage(tmp_path / "stage", World(1))
     site = stage.process("one").run_context()
     nodes = list(site.nodes.values())
-    lease.take(Lease(RUNS[0], 2, "first@somewhere"), nodes, site.on_nodes, quorate=())
+    lease.take(Lease(RUNS[0], 2, "first@somewhere"), nodes, site.on_nodes, quorate=("pve01",))
 
     with pytest.raises(PvefleetError, match="attempt 2 has taken over this run"):
-        lease.take(Lease(RUNS[0], 2, "second@somewhere"), nodes, site.on_nodes, quorate=())
+        lease.take(Lease(RUNS[0], 2, "second@somewhere"), nodes, site.on_nodes, quorate=("pve01",))
+
+    assert "first@somewhere" in (stage.node("pve01") / "pvefleet" / "lease").read_text()
+    assert (stage.root / "locks" / "pvefleet" / "owner").exists()
 
 
 @pytest.mark.parametrize("closed", [True, False])
