@@ -56,6 +56,14 @@ class Review:
         """The reasons why the run's consent does not cover what the remaining steps discard."""
         return (*self.changed.values(), *(step.unlisted_loss for _, step in self.remaining if step.unlisted_loss))
 
+    def changes_since(self, shown: Review) -> Iterator[str]:
+        """Yield why the consent to the earlier review *shown* does not cover what the remaining steps discard."""
+        yield from (why for target, why in self.changed.items() if target not in shown.changed)
+        if manual_changes.seconds_since(shown.facts.taken_at, self.facts) <= manual_changes.PROMPT_SECONDS:
+            return
+        confirmed = (pair for pair in targets_of(step for _, step in self.remaining) if pair[1] in shown.changed)
+        yield from manual_changes.why_outdated(confirmed, shown.consented, shown.facts.taken_at, self.facts)
+
     @property
     def notes(self) -> tuple[str, ...]:
         """A line for each finished step whose effect is gone."""

@@ -169,10 +169,13 @@ def _require_unchanged(
     facts = poller.poll(sections_for([target for _, target in targets]) | manual_changes.READS)
     as_shown = replace(objects, clocks=clocks_of(shown))
     if why := next(manual_changes.why_outdated(targets, as_shown, shown.taken_at, facts), ""):
-        raise NotNow(
-            f"the cluster has changed since the plan was shown: {why}",
-            hint="run the command again and review the new plan",
-        )
+        raise _outdated_plan(why)
+
+
+def _outdated_plan(why: str) -> NotNow:
+    return NotNow(
+        f"the cluster has changed since the plan was shown: {why}", hint="run the command again and review the new plan"
+    )
 
 
 def _replan(planned: Planned, poller: Poller) -> Planned:
@@ -343,11 +346,8 @@ def _take_over(
 ) -> RunReport:
     current = review(known, procedure, context, goal)
     facts, header = current.facts, known.header
-    if shown and (unconfirmed := [why for target, why in current.changed.items() if target not in shown.changed]):
-        raise NotNow(
-            f"the cluster has changed since the plan was shown: {unconfirmed[0]}",
-            hint="run the command again and review the new plan",
-        )
+    if shown and (unconfirmed := next(current.changes_since(shown), "")):
+        raise _outdated_plan(unconfirmed)
     claimed = header if header.fingerprint.known else replace(header, fingerprint=facts.fingerprint)
     if risks:
         claimed = replace(claimed, options=json.dumps(encode(procedure)), accepted=(*header.accepted, *risks))

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app import consent
+from pvefleet.app import consent, run_review
 from pvefleet.core.errors import NotNow
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from tests.gates.faults import TIMED_OUT
@@ -34,7 +34,7 @@ def answer_late(operator: StageOperator, seconds: float, meanwhile: Callable[[St
     """Let the next prompt stay open for *seconds*."""
     pending = [meanwhile]
 
-    def answer(text: str, *_arguments: object, **_options: object) -> str:
+    def answer(text: object, *_arguments: object, **_options: object) -> object:
         if pending:
             operator.stage.advance_time(5)
             pending.pop()(operator.stage)
@@ -42,6 +42,7 @@ def answer_late(operator: StageOperator, seconds: float, meanwhile: Callable[[St
         return text
 
     operator.monkeypatch.setattr(consent, "require_confirmation_text", answer)
+    operator.monkeypatch.setattr(run_review, "obtain_consent", answer)
 
 
 def roll_back_and_start(stage: Stage) -> None:
@@ -86,3 +87,25 @@ def test_an_unreadable_task_history_refuses_a_rollback_only_after_a_long_prompt(
     operator.type(ROLLBACK)
 
     assert len(operator.stage.commands("^qm rollback")) == rollbacks, operator.transcript
+
+
+def restart(stage: Stage) -> None:
+    stage.run("pve02", "qm reboot 100")
+    stage.world.finished_task("pve02", "qmstart", 100, at=stage.now)
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_resume_is_refused_only_if_the_guest_was_restarted_while_its_prompt_was_open(
+    operator: StageOperator, is_restarted: bool
+) -> None:
+    stage = operator.stage
+    stage.world.add("vm:100", "pve02")
+    stage.after("--state ignored", lambda _call: operator.process.kill(), times=1)
+    operator.type(ROLLBACK)
+    stage.advance_time(3600)
+    answer_late(operator, 3600, restart if is_restarted else id)
+
+    operator.type("fab run.resume")
+
+    assert isinstance(operator.last, NotNow) is is_restarted, operator.transcript
+    assert len(stage.commands("^qm rollback")) == (0 if is_restarted else 1)
