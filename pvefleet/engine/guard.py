@@ -267,6 +267,11 @@ def first_failure(output: str) -> str:
     return ""
 
 
+def count_ended_commands(output: str) -> int:
+    """Return how many commands have run or were submitted, from one step's output."""
+    return sum(1 for line in output.splitlines() if _EXIT_LINE.fullmatch(line))
+
+
 def last_output_line(output: str) -> str:
     """Return the last line that a command printed in one step's output."""
     lines = [line for line in output.splitlines() if not _EXIT_LINE.fullmatch(line)]

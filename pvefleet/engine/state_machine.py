@@ -19,6 +19,8 @@ from pvefleet.facts.section import Reads
 
 _RETRY_DELAYS = (0.0, 1.0, 3.0, 9.0, 27.0)
 """For each attempt at a step that failed transiently: seconds for which the gate must pass before the attempt."""
+_CUT_SHORT_TIMEOUT = 30.0
+"""Seconds to wait for the effect of a step whose last commands were skipped."""
 
 
 class Phase(StrEnum):
@@ -151,6 +153,10 @@ class Delayed(NotRun):
 
 class Failed(str):
     """A result of :class:`Act`: the error message of a command that failed."""
+
+
+class CutShort(Failed):
+    """A command has failed, and the step's remaining commands were skipped."""
 
 
 def pending_steps(lane: Lane, history: History, *, with_finished: bool = False) -> list[Step]:
@@ -291,7 +297,7 @@ def _drive_step(step: Step, next_reads: Reads, *, in_progress: bool) -> Generato
             return (
                 yield from _stop(step, Phase.PAUSED if isinstance(outcome, Pausing) else Phase.REFUSED, str(outcome))
             )
-        verdict = yield from _settle(settle)
+        verdict = yield from _settle(_shortened(settle) if isinstance(outcome, CutShort) else settle)
         if verdict.met:
             yield Record(step, Phase.DONE, verdict.why)
             return None
@@ -302,6 +308,12 @@ def _drive_step(step: Step, next_reads: Reads, *, in_progress: bool) -> Generato
         # Before the next attempt, wait for the gate and then for the retry delay.
         gate = Verdict(False, why)
     return (yield from _stop(step, failure_phase, f"{gate.why}, after {len(_RETRY_DELAYS)} attempts"))
+
+
+def _shortened(settle: Settle) -> Settle:
+    """Return *settle* without the long wait for work that has never started."""
+    timeout = min(settle.step.timeout, _CUT_SHORT_TIMEOUT + settle.step.stable_for)
+    return replace(settle, step=replace(settle.step, timeout=timeout))
 
 
 def _settle(settle: Settle) -> Generator[Effect, Any, Verdict]:

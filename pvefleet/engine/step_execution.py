@@ -16,7 +16,7 @@ from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import LOCK_TIMEOUT, Lease
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.state_machine import Declined, Failed, NotRun, Pausing
+from pvefleet.engine.state_machine import CutShort, Declined, Failed, NotRun, Pausing
 
 CommandBatch = tuple[str, tuple[Command, ...]]
 """Consecutive commands for one node."""
@@ -53,7 +53,7 @@ class StepExecution:
             why = f"{result} did not report the result of its commands, so the remaining commands were skipped"
             result = Failed(why) if skips_rest else None
         if isinstance(result, Failed) and skips_rest:
-            self.pending = []
+            self.pending, result = [], CutShort(result)
         if isinstance(result, NotRun):
             self.pending = []
             if not self._ran or isinstance(result, Declined):
@@ -125,7 +125,7 @@ def execute_steps(
             )
             missed |= {outcome.node} if before and not written else set()
             batches = batches_by_node[outcome.node]
-            answers = _step_results(outcome.node, outcome.value, nonce, len(batches))
+            answers = _step_results(outcome.node, outcome.value, nonce, batches)
             for (execution, batch), answer in zip(batches, answers, strict=True):
                 execution.record_result(batch, answer)
         before = ()
@@ -142,8 +142,11 @@ def _part(execution: StepExecution, batch: CommandBatch, context: RunContext) ->
     return StepCommands(with_input, execution.intent.line, result.line, execution.step.continues_after_failure)
 
 
-def _step_results(name: str, answer: _Response | None, nonce: str, count: int) -> Sequence[_BatchResult]:
+def _step_results(
+    name: str, answer: _Response | None, nonce: str, batches: Sequence[tuple[StepExecution, CommandBatch]]
+) -> Sequence[_BatchResult]:
     """Return the result of each step in a node's response. None means that its commands have succeeded."""
+    count = len(batches)
     if answer is None or isinstance(answer, TimedOut | OutcomeUnknown):
         return [Unconfirmed(name)] * count
     if isinstance(answer, NodeError):
@@ -156,14 +159,22 @@ def _step_results(name: str, answer: _Response | None, nonce: str, count: int) -
     if answer.exit in set(GuardStatus) - {GuardStatus.OK}:
         return [NotRun(f"{name}: {text}")] * count
     outputs = guard.split_step_output(answer.text, nonce)
-    return [_step_result(name, *outputs[number]) if number in outputs else Unconfirmed(name) for number in range(count)]
+    return [
+        _step_result(execution.step, batch, *outputs[number]) if number in outputs else Unconfirmed(name)
+        for number, (execution, batch) in enumerate(batches)
+    ]
 
 
-def _step_result(name: str, text: str, declined: bool) -> Declined | Failed | None:
+def _step_result(step: Step, batch: CommandBatch, text: str, declined: bool) -> Declined | Failed | None:
+    name, commands = batch
     if declined:
         return Declined(f"{name} reported: {guard.last_output_line(text)}")
     failed = guard.first_failure(text)
-    return Failed(f"{name} reported: {failed}") if failed else None
+    if not failed:
+        return None
+    # The other nodes of a parallel step still need their time.
+    is_cut_short = not step.parallel and guard.count_ended_commands(text) < len(commands)
+    return (CutShort if is_cut_short else Failed)(f"{name} reported: {failed}")
 
 
 def superseded_error(node: str, output: str) -> Superseded:

@@ -10,12 +10,13 @@ import pytest
 
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.node import Node
-from pvefleet.engine import lease, step_execution
+from pvefleet.engine import lease, runs, step_execution
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import Lease
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.procedure import Command, Lane, Step
 from pvefleet.engine.state_machine import Failed, NotRun
 from pvefleet.engine.step_execution import StepExecution
+from tests.gates.scenarios import SCENARIOS
 from tests.support.in_memory.call import Call, Interrupted
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
@@ -105,3 +106,21 @@ def test_an_unknown_outcome_skips_the_commands_on_other_nodes_unless_the_step_co
 
     assert len(rounds) == (3 if continues else 1)
     assert continues or "pve01 did not report the result" in str(execution.answer)
+
+
+@pytest.mark.slow
+def test_a_step_does_not_wait_for_the_effect_of_a_command_that_was_skipped(tmp_path: Path) -> None:
+    scenario = SCENARIOS["snapshot.rollback"]
+    stage = scenario.make_stage(tmp_path)
+    plan = scenario.plan(stage)
+    rollback = next(step for lane in plan.lanes for step in lane.steps if step.id == "rollback/100")
+    probe = replace(rollback.act[0], argv=("/bin/sh", "-c", "echo the probe has crashed; exit 1"))
+    plan, started = (
+        replace(plan, lanes=(Lane((replace(rollback, gate=(), act=(probe, *rollback.act[1:])),)),)),
+        stage.now,
+    )
+
+    runs.start(plan, stage.process("one").run_context(), LEASE.run)
+
+    assert stage.commands("rollback") == []
+    assert 0 < stage.now - started < rollback.timeout / 2
