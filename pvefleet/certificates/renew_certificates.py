@@ -18,7 +18,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import named
 from pvefleet.engine import expected_findings
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Command, Lane, Procedure, Remedy, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.certificates import CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
@@ -119,6 +119,11 @@ class RenewCertificates(Procedure[RenewalPremise]):
                 partial(checks.is_signed_by_cluster_ca, node=node),
             ),
             settled=(partial(checks.proxy_serves_certificate, node=node),),
+            remedy=Remedy(
+                f"reload pveproxy on {node} again",
+                gate=(partial(checks.is_signed_by_cluster_ca, node=node),),
+                act=_issue_commands(node)[1:],
+            ),
             timeout=_STEP_TIMEOUT,
             expects=expected_findings.certificate_change(node),
         )

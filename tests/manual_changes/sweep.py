@@ -286,7 +286,8 @@ class _Session:
         """Type *ending*, and then each advised command once. Return whether the run is closed."""
         run = self._known_runs()[RUN]
         # A run that has changed nothing is closed as refused. Its command is repeated instead.
-        is_first &= run_state(run.entries) is not RunState.REFUSED
+        # A step may also have succeeded despite a failed command.
+        is_first &= run_state(run.entries) not in (RunState.REFUSED, RunState.DONE)
         must_succeed = is_first and self.cluster.is_untouched and not self._would_discard_new_data(ending)
         advice, typed = [str(ending)], set[str]()
         while advice and len(typed) < _MAX_COMMANDS:
