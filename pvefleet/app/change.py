@@ -11,7 +11,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from pvefleet.app.command_ids import with_command_id
 from pvefleet.app.consent import SecretSource, collect_secrets, confirm_plan, parse_accepts
 from pvefleet.app.next_commands import (
     ending_with,
@@ -28,6 +27,7 @@ from pvefleet.cluster.nodes.standing import without_unjoined_nodes
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.runs.report import PlanReport, RunEvent, RunReport
 from pvefleet.core.advice import manual_step, pvefleet_step, run_next
+from pvefleet.core.command_ids import with_command_id
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import program_name
 from pvefleet.core.statements import REASON

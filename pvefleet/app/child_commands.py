@@ -17,8 +17,8 @@ from invoke import Collection
 from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext
 
-from pvefleet.app.command_ids import COMMAND_ID_VARIABLE
 from pvefleet.app.scope import CLUSTER_VARIABLE
+from pvefleet.core.command_ids import COMMAND_ID_VARIABLE
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.views.output import PARENT_CLUSTER_VARIABLE

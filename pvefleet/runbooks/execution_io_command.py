@@ -8,10 +8,10 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.command_ids import command_id, is_run_of_command
 from pvefleet.app.stored_run import stored_procedure
 from pvefleet.cluster.runs.report import CLOSED, RunEvent, RunState
 from pvefleet.core import failure_reason
+from pvefleet.core.command_ids import command_id, is_run_of_command
 from pvefleet.core.errors import ExitCode, NodeError, Refused, Unreachable
 from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import listed
@@ -30,6 +30,7 @@ from pvefleet.runbooks.execution import StepOutcome, UnmetCondition
 from pvefleet.runbooks.filled import Condition, FilledRunbook, FilledStep, split_cluster_option
 from pvefleet.runbooks.plain_text import strip_markup
 from pvefleet.runbooks.protection import protects_data
+from pvefleet.runbooks.run_report import runs_of_commands
 from pvefleet.runbooks.view import command_line
 
 _TEST_SECONDS = 30.0
@@ -223,12 +224,9 @@ class ClusterIO:
         nodes = self.logbook.context.nodes
         responsive = {name: node for name, node in nodes.items() if name not in self.logbook.unresponsive}
         known = read_runs(replace(self.logbook.context, nodes=responsive))
-        own_ids = [self.command_id(step, number) for step in self.filled.steps for number in range(len(step.pvefleet))]
-        holders = {lease.run for lease in known.leases}
-        for run in (run.header.id for run in known.runs if not run.closed and run.header.id in holders):
-            if not any(is_run_of_command(run, own_id) for own_id in own_ids):
-                return run
-        return ""
+        own = {run.header.id for run in runs_of_commands(self.logbook.header, known.runs)}
+        holders = {lease.run for lease in known.leases} - own
+        return next((run.header.id for run in known.runs if not run.closed and run.header.id in holders), "")
 
     def why_not_in_effect(self, step: FilledStep, number: int) -> str:
         """Plan a command that protects data. Its effect is in place if the plan has nothing to do."""
@@ -277,11 +275,11 @@ class ClusterIO:
         code = commands.run(self.fleet, (arguments[0], *consent, *arguments[1:]))
         if code == ExitCode.INTERRUPTED:
             raise KeyboardInterrupt
-        is_change = "confirm" in task_options
+        is_change = getattr(self.commands.tasks[arguments[0]], "changes", False)
         if code == ExitCode.OK or (code in _FINDING_CODES and not is_change):
             return StepOutcome(Phase.DONE)
         reason = f"{line} failed with exit code {code}"
-        if code == ExitCode.REFUSED and is_change and not self.fleet.environment.interactive:
+        if code == ExitCode.REFUSED and "confirm" in task_options and not self.fleet.environment.interactive:
             # The refusal may only be for lack of the confirmation text, which the plan names.
             plan = self._plan(cluster, arguments) if "plan" in task_options else {"exit_code": ExitCode.OK}
             if obstacle := _obstacle(plan):

@@ -30,7 +30,7 @@ from pvefleet.runbooks.list_show_print_command import RunbookContext, load_runbo
 from pvefleet.runbooks.parameters import require_all_parameters
 from pvefleet.runbooks.premise import entry_conditions
 from pvefleet.runbooks.report import RunbookReport
-from pvefleet.runbooks.run_report import journaled_runbook, run_report, run_summary
+from pvefleet.runbooks.run_report import journaled_runbook, run_report, run_summary, runs_of_commands
 from pvefleet.views.present import present_plan
 
 shown = run_report
@@ -139,7 +139,13 @@ def close(fleet: Fleet, known: KnownRuns, run: KnownRun, options: ChangeOptions)
     review = pvefleet_step(
         "Changes and settings of the completed steps remain in place. To review them", f"{PROGRAM} cluster.status"
     )
-    return replace(report, advice=(*report.advice, review), next_command=review.command)
+    still_open = [
+        pvefleet_step(f"The run of {child.header.procedure} is still open", f"{PROGRAM} run.show {child.header.id}")
+        for child in runs_of_commands(run.header, known.runs)
+        if not child.closed
+    ]
+    advice = (*report.advice, review, *still_open)
+    return replace(report, advice=advice, next_command=advice[-1].command)
 
 
 def _ask_consent(fleet: Fleet, run: KnownRun, verb: str, *, yes: bool) -> None:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from pvefleet.cluster.runs.report import CLOSED, PASSED, RunReport, RunState, RunStep
 from pvefleet.core.advice import NextStep, hint_steps, pvefleet_step, remark, run_next, suggest
+from pvefleet.core.command_ids import command_id, is_run_of_command
 from pvefleet.core.errors import NotUnderstood
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
@@ -35,6 +36,13 @@ def journaled_runbook(header: Header) -> FilledRunbook:
         return filled
     # Releases up to 0.5 store no premise.
     return replace(filled, steps=with_default_premise(filled.steps))
+
+
+def runs_of_commands(header: Header, runs: Iterable[KnownRun]) -> list[KnownRun]:
+    """Return those of the *runs* that the commands of a runbook's run have started."""
+    steps = journaled_runbook(header).steps
+    ids = [command_id(header.id, step.id, number) for step in steps for number in range(len(step.pvefleet))]
+    return [run for run in runs if any(is_run_of_command(run.header.id, own_id) for own_id in ids)]
 
 
 def run_summary(filled: FilledRunbook) -> str:

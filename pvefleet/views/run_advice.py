@@ -31,6 +31,8 @@ def print_run_advice(report: RunReport, console: Console) -> None:
     introductions = [step for step in report.advice if step.command and step.command == report.next_command]
     for step in report.advice:
         is_left_to_runbook = in_runbook and not step.condition and step.task in ("run.clean", "run.undo")
+        # The runbook asks for the confirmation text itself, when it resumes the run.
+        is_left_to_runbook |= in_runbook and step.task == "run.resume" and "--confirm" in step.arguments
         if step not in introductions and not is_left_to_runbook:
             print_advice("- ", step, console)
     for step in introductions:

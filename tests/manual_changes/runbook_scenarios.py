@@ -21,6 +21,7 @@ class RunbookScenario:
         same_tasks: command lines with the tasks of the runbook, but with other arguments.
         is_recovered: whether the cluster is in the state that the finished runbook promises.
         manual_work: what the operator does in each manual step, by the start of its title.
+        done_if_healed: the starts of the titles of steps whose *Otherwise* says to count them as done after *heal*.
     """
 
     build: Callable[[Path], RunbookPlayer]
@@ -29,6 +30,7 @@ class RunbookScenario:
     same_tasks: tuple[str, ...]
     is_recovered: Callable[[RunbookPlayer], bool]
     manual_work: Mapping[str, Act] = field(default_factory=dict)
+    done_if_healed: tuple[str, ...] = ()
 
 
 def _lost_node(*vmids: int, ha: tuple[int, ...] = ()) -> RunbookScenario:
@@ -39,7 +41,7 @@ def _lost_node(*vmids: int, ha: tuple[int, ...] = ()) -> RunbookScenario:
 
     def heal(player: RunbookPlayer) -> None:
         # Proxmox VE overwrites the data of a recovered HA guest whose node returns before the protective steps.
-        if player.phases().get("Suspend HA failback") != "done":
+        if player.phases().get("Wait until pve03 stops replicating to pve02") != "done":
             player.stage.may_lose_data.update(ha)
         player.bring_back("pve02")
 
@@ -82,6 +84,7 @@ def _lost_quorum() -> RunbookScenario:
         ("cluster.expected --restore",),
         lambda player: all(map(player.model.is_writable, player.model.nodes)) and player.model.expected_votes == 3,
         dict.fromkeys(titles, nothing) | {f"Reconnect {name}": reconnect(name) for name in ("pve02", "pve03")},
+        done_if_healed=("Discard",),
     )
 
 

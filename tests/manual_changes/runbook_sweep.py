@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from pvefleet.app.command_ids import command_id, is_run_of_command
 from pvefleet.cluster.runs.report import PASSED, RunState, RunStep
+from pvefleet.core.command_ids import command_id, is_run_of_command
 from pvefleet.engine.journal import Entry, run_state
 from pvefleet.engine.state_machine import Phase
 from pvefleet.runbooks.conditions import describes_outage
@@ -17,7 +18,8 @@ from tests.manual_changes.runbook_scenarios import RunbookScenario
 from tests.support.in_memory.call import Call
 from tests.support.runbook_player import BYSTANDER, Killed, Screen
 
-_MAX_SCREENS = 30
+_MAX_REPEATS = 4
+"""The advice is a loop if it gives the same line at the same step this often."""
 _CHANGES = (
     r"^(qm (start|stop|migrate|unlock)|pvesr (enable|disable|schedule-now)|zfs rename|ha-manager (?!status)|.* -e \d)"
 )
@@ -91,7 +93,8 @@ class RunbookCase:
 
     def _follow(self, line: str) -> str:
         """Run last lines until the run is closed. If the stop is reached first, return the line that comes next."""
-        for _ in range(_MAX_SCREENS):
+        typed: Counter[tuple[str, str]] = Counter()
+        while max(typed.values(), default=0) < _MAX_REPEATS:
             screen = self._type(line)
             run = self.player.runbook_run
             resume = f"run.resume {run.header.id} --yes"
@@ -100,6 +103,7 @@ class RunbookCase:
             if run.closed:
                 return ""
             line = self._next_line(screen) or resume
+            typed[line, self._current()[0].id] += 1
             if self._reaches(f"the pause in step {self._current()[0].id}"):
                 return line
         return ""
@@ -124,6 +128,8 @@ class RunbookCase:
             self.faults.append(f"the last line makes a decision: {screen.next_command}")
         if shown.awaits == f"{step.id} yes":
             return f"run.resume {self.player.runbook_run.header.id} --confirm '{shown.awaits}' --yes"
+        if self.is_healed and shown.phase == Phase.REFUSED and shown.title.startswith(self.scenario.done_if_healed):
+            return f"run.resume {self.player.runbook_run.header.id} --confirm '{step.id} done' --yes"
         return screen.next_command if screen.next_command.startswith("run.") else ""
 
     def _reaches(self, label: str) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from fabfile import ns
 from pvefleet.app.change import new_run_id
 from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.command_ids import command_id, is_run_of_command
+from pvefleet.core.command_ids import command_id, is_run_of_command
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.fleets import fleet_of

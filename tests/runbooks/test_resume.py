@@ -16,6 +16,7 @@ from pvefleet.app.child_commands import ChildCommands
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine.journal import read_entries, read_header
 from pvefleet.runbooks import run_command
+from pvefleet.runbooks.run_report import run_report
 from tests.support.runbook_player import BYSTANDER, Killed, RunbookPlayer, Screen, replicated_cluster
 from tests.support.runbooks import FRONT_MATTER
 
@@ -176,11 +177,13 @@ def test_a_command_with_several_runs_is_repeated_although_its_first_run_has_fini
 
 @pytest.mark.parametrize("code", [4, 5])
 def test_a_change_that_exits_with_the_code_of_a_finding_stops_its_step(player: RunbookPlayer, code: int) -> None:
-    player.children |= {"guest.list": lambda *_: code, "guest.start": lambda *_: code}
+    player.children |= {"node.evidence": lambda *_: code, "guest.start": lambda *_: code}
 
-    screen = start_own_runbook(player, "## a\n```sh\nfab guest.list\nfab guest.start 920\nfab ha.status\n```\n")
+    screen = start_own_runbook(
+        player, "## a\n```sh\nfab node.evidence pve02\nfab guest.start 920\nfab ha.status\n```\n"
+    )
 
-    assert (screen.exit_code, [line.split()[0] for line in player.started]) == (21, ["guest.list", "guest.start"])
+    assert (screen.exit_code, [line.split()[0] for line in player.started]) == (21, ["node.evidence", "guest.start"])
 
 
 def test_a_failed_native_line_stops_its_block_unless_the_line_allows_the_failure(player: RunbookPlayer) -> None:
@@ -246,6 +249,20 @@ def test_lost_node_advises_closing_if_the_node_returns_while_the_prompt_of_its_c
         screen = player.type(unplugged)
 
     assert (screen.next_command.split()[0], player.model.running_on[920]) == ("run.clean", "pve02"), player
+
+
+def test_lost_quorum_is_closed_and_leads_to_its_open_run_if_the_nodes_return_after_a_kill(player) -> None:
+    player.lose("pve02", "pve03")
+    player.kill_at("^corosync-quorumtool -e")
+    screen = player.type("runbook.run lost-quorum --set node=pve01 --yes")
+    while screen.exit_code is not None:
+        (awaited,) = (step.awaits for step in run_report(player.runbook_run).steps if step.awaits)
+        screen = resume(player, f"--confirm '{awaited}'")
+    player.bring_back("pve02", "pve03")
+
+    closed = player.type(resume(player).next_command)
+
+    assert (player.runbook_run.closed, closed.next_command) == (True, f"run.show {player.runs()[-1].header.id}"), player
 
 
 def test_only_the_screen_with_the_plan_has_its_confirmation_text_on_the_last_line(player: RunbookPlayer) -> None:
