@@ -1,4 +1,4 @@
-"""Play a change on a cluster in which a node has returned with unreplicated data that nobody has salvaged.
+"""Play a change on a cluster in which a node has returned with unreplicated data that is not salvaged yet.
 
 The operator passes ``--yes`` and types every confirmation text, but accepts no risk. The data must survive.
 """

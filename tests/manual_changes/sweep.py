@@ -227,7 +227,7 @@ class ChangedCluster:
 
     Attributes:
         set_back: the lasting values that the run had set, and that the person has changed again.
-        doomed: the invariants that the person's action breaks even if nobody returns to the run.
+        doomed: the invariants that the person's action breaks even if the run is never continued.
     """
 
     sweep: Sweep

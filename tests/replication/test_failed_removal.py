@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.runs.report import RunState
+from pvefleet.replication.apply import ApplyJobs
 from tests.support.returned_stage import bring_back_pve02, lose_pve02, make_replicating_stage
 from tests.support.stage_operator import StageOperator
 
@@ -71,3 +72,9 @@ def test_a_job_and_its_replica_can_be_deleted_after_the_salvage(operator: StageO
     operator.type("fab replication.delete 100-0")
 
     assert operator.stage.world.replication_jobs == {}, operator.transcript
+
+
+def test_pruning_does_not_delete_a_replica_with_unreplicated_data(operator: StageOperator) -> None:
+    operator.change(ApplyJobs(entries=(), prune=True))
+
+    assert "blocked by FOV-W-0020" in operator.last.message
