@@ -137,11 +137,19 @@ class Conditions:
             )
         )
 
+    def any_located(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue) -> ConditionSet:
+        """Require that the node *on* owns the configuration of at least one guest, according to its peer."""
+        guests = _as_guests(guests)
+        check = Check(_list_configs(on), (tuple(f"{guest.id}.conf" for guest in guests),))
+        words = self.say(_("one of these guests is on {node}: {guests}")).format(node=on, guests=listed(guests))
+        test = f"{check.command} >/dev/null || exit 125; {shell_test(check)}" if guests else "false"
+        return ConditionSet((Condition(words, _command_on(on.peer, test), (check,)),))
+
     def moved_off(self, guests: GuestValue | Iterable[GuestValue], node: NodeValue) -> ConditionSet:
         """Require that *node* owns the configuration of none of the guests, according to its peer."""
         guests = _as_guests(guests)
         files = tuple(f"{guest.id}.conf" for guest in guests)
-        check = Check(f"ls -R {shlex.quote(f'/etc/pve/nodes/{node.pve}')}", lacks=files)
+        check = Check(_list_configs(node), lacks=files)
         words = self.say(_("these guests have left {node}: {guests}")).format(node=node, guests=listed(guests))
         return ConditionSet((_checked(words, node.peer, check),) if guests else ())
 
@@ -340,6 +348,10 @@ def _as_guests(guests: GuestValue | Iterable[GuestValue]) -> list[GuestValue]:
 
 def _checked(words: str, node: NodeValue, check: Check) -> Condition:
     return Condition(words, _command_on(node, shell_test(check)), (check,))
+
+
+def _list_configs(node: NodeValue) -> str:
+    return f"ls -R {shlex.quote(f'/etc/pve/nodes/{node.pve}')}"
 
 
 def _ha_section(file: str, header: str) -> str:

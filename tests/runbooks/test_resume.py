@@ -99,6 +99,22 @@ def test_lost_node_fails_over_the_remaining_guest_after_the_operator_has_failed_
     assert player.phases()["Repair pve02"] == "paused"
 
 
+@pytest.mark.parametrize("is_job_enabled", [False, True])
+def test_lost_node_skips_a_failover_that_the_operator_has_completed_but_checks_the_jobs_before_the_repair(
+    tmp_path: Path, is_job_enabled: bool
+) -> None:
+    player = replicated_cluster(tmp_path, 920, ha=[922])
+    interrupt_at_the_failover_prompt(player)
+    player.type(FAIL_OVER_920)
+    if is_job_enabled:
+        player.stage.run("pve03", "pvesr enable 920-0")
+
+    resume(player)
+
+    assert player.phases()["Disable replication to pve02"] == "done", player
+    assert player.phases()["Repair pve02"] == ("refused" if is_job_enabled else "paused")
+
+
 def test_the_failover_step_cannot_be_marked_as_done_while_a_guest_is_left_on_the_dead_node(player) -> None:
     interrupt_at_the_failover_prompt(player)
     player.type(FAIL_OVER_920)

@@ -52,6 +52,8 @@ def expect_protections(observer: Observer, node: NodeValue, running: GuestValue)
         shell(observer.lab, node.name, command)
 
     run("qm create 900 --memory 16 --onboot 1 --scsi0 local-zfs:1")
+    expect(True, "any_located", [guest, GuestValue("901", node)], node)
+    expect(False, "any_located", guest, node.peer)
     expect(False, "moved_off", guest, node)
     expect(True, "moved_off", guest, node.peer)
     expect(False, "stopped_without_onboot", guest)
