@@ -12,9 +12,10 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import cluster_health
+from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.quorum.timers import cluster_timers
-from pvefleet.core.advice import NextStep, pvefleet_step, remark
+from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -161,6 +162,13 @@ class SetExpectedVotes(Procedure[Premise]):
         )
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.is_open and outcome.observe:
+            members = membership(outcome.observe(frozenset()))
+            if returned := [node for node in outcome.premise.absent if members.seen_by(node)]:
+                yield remark(
+                    f"This run no longer applies, because {listed(returned)} rejoined the cluster"
+                )
+                yield suggest(outcome.abort_command)
         if not outcome.applied:
             return
         away = ", ".join(node for node, _ in self.off) or "the offline nodes"
