@@ -7,6 +7,7 @@ level, and a sign of life outweighs everything else.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.bmc import Power, PowerReading
@@ -33,15 +34,13 @@ MIN_BMC_INTERVAL = 2.0
 """Two BMC readings count as separate only if they are at least this many seconds apart."""
 
 MIN_VANTAGE_POINTS = 2
-_CHECK_WITH_STATEMENT = f"pvefleet node.evidence {{subject}} --confirm '{{subject}} is off' --reason '{HOW_VERIFIED}'"
+_CHECK_WITH_STATEMENT = pvefleet_step(
+    "", f"pvefleet node.evidence {{subject}} --confirm '{{subject}} is off' --reason '{HOW_VERIFIED}'"
+)
 _WITHOUT_BMC = (
     manual_step("Verify on site that {subject} is powered off"),
     manual_step("Then add " + off_option("{subject}") + " to the command that requires this"),
-    pvefleet_step(
-        "",
-        _CHECK_WITH_STATEMENT,
-        condition="To check the evidence with your statement",
-    ),
+    replace(_CHECK_WITH_STATEMENT, condition="To check the evidence with your statement"),
 )
 """The fix for insufficient evidence if the policy does not require a BMC."""
 _BMC_SILENT = (
@@ -49,7 +48,7 @@ _BMC_SILENT = (
     manual_step(
         "Verify on site that {subject} is powered off, and set evidence = 'E3' in the cluster's policy in hosts.toml"
     ),
-    pvefleet_step("Then state it", _CHECK_WITH_STATEMENT),
+    replace(_CHECK_WITH_STATEMENT, text="Then state it"),
 )
 """The fix for insufficient evidence if a BMC is required but has not reported "off"."""
 _POWER_OFF_ON_SITE = (

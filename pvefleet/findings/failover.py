@@ -1,12 +1,13 @@
 """Findings about failing over the guests of a node that is down."""
 
-from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import NextStep, accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.statements import accept_option
 from pvefleet.findings.kind import Kind
 
 
-def _failover_accepting(code: str) -> str:
-    return "pvefleet guest.failover {lost} " + accept_option(f"{code}:{{subject}}")
+def _failover_accepting(code: str, text: str = "", *, condition: str = "") -> NextStep:
+    option = accept_option(f"{code}:{{subject}}")
+    return pvefleet_step(text, f"pvefleet guest.failover {{lost}} {option}", condition=condition)
 
 
 FAILED_NODE_STILL_RUNNING = Kind(
@@ -51,11 +52,7 @@ DATA_LOSS_EXCEEDS_RPO = Kind(
     "first, its guests kept writing until it was powered off.",
     manual_step("consider repairing the node instead", condition="If the failed node's disks are intact"),
     manual_step("repeat your command with --died TIME", condition="If you know when the node was powered off"),
-    pvefleet_step(
-        "",
-        _failover_accepting("FOV-W-0010"),
-        condition="To accept the data loss instead",
-    ),
+    _failover_accepting("FOV-W-0010", condition="To accept the data loss instead"),
     acceptable=True,
 )
 
@@ -65,7 +62,7 @@ REPLICA_MODIFIED = Kind(
     "The guest was started from this replica, or its files were changed. The failover rolls the disks back to the "
     "replication snapshot, which discards these changes.",
     manual_step("Inspect the replica's volumes first"),
-    pvefleet_step("", _failover_accepting("FOV-W-0011"), condition="To discard the changes"),
+    _failover_accepting("FOV-W-0011", condition="To discard the changes"),
     acceptable=True,
 )
 
@@ -75,11 +72,7 @@ NO_CAPACITY_FOR_GUEST = Kind(
     "The nodes that have a replica do not have enough free memory for all the guests that would move to them, or "
     "their ZFS pool is nearly full.",
     manual_step("Shut down less important guests, or select fewer guests with --guests"),
-    pvefleet_step(
-        "",
-        _failover_accepting("FOV-W-0012"),
-        condition="To fail over the guest anyway",
-    ),
+    _failover_accepting("FOV-W-0012", condition="To fail over the guest anyway"),
     acceptable=True,
 )
 
@@ -87,10 +80,7 @@ DEVICE_OF_FAILED_NODE = Kind(
     "FOV-W-0013",
     "a guest uses a device of the failed node",
     "The guest cannot start on another node with its current configuration.",
-    pvefleet_step(
-        "Move the guest without starting it, and then edit its configuration",
-        _failover_accepting("FOV-W-0013"),
-    ),
+    _failover_accepting("FOV-W-0013", "Move the guest without starting it, and then edit its configuration"),
     acceptable=True,
 )
 
@@ -100,10 +90,8 @@ HA_NOT_RECOVERING = Kind(
     "HA normally recovers this guest. However, HA is disarmed, no CRM is active, or the HA resource is disabled, in "
     "the error state, frozen or has no eligible node.",
     pvefleet_step("Check why HA does not act", "pvefleet ha.status"),
-    pvefleet_step(
-        "set the HA resource to ignored and fail over the guest without HA",
-        _failover_accepting("FOV-W-0014"),
-        condition="Alternatively",
+    _failover_accepting(
+        "FOV-W-0014", "set the HA resource to ignored and fail over the guest without HA", condition="Alternatively"
     ),
     acceptable=True,
 )
@@ -151,7 +139,7 @@ REPLICA_DATED_AFTER_FAILURE = Kind(
         "If the target's clock is correct, the replica is no newer than the last login from {lost}, and may be older"
     ),
     native_step("Look up that login on the target", "journalctl -u ssh", node=""),
-    pvefleet_step("", _failover_accepting("FOV-W-0021"), condition="To accept the data loss"),
+    _failover_accepting("FOV-W-0021", condition="To accept the data loss"),
     acceptable=True,
 )
 
@@ -162,7 +150,7 @@ NO_CAPACITY_AT_NEWEST_REPLICA = Kind(
     "lost.",
     manual_step("Free up capacity on the node with the newest replica"),
     accept_step("FOV-W-0012:{subject}", condition="To use that node anyway with --to NODE"),
-    pvefleet_step("", _failover_accepting("FOV-W-0022"), condition="To use the older replica"),
+    _failover_accepting("FOV-W-0022", condition="To use the older replica"),
     acceptable=True,
 )
 
@@ -185,11 +173,7 @@ MEMBER_UNREACHABLE = Kind(
     "have a newer replica than the one in the plan.",
     pvefleet_step("Check why the node is unreachable", "pvefleet cluster.nodes"),
     native_step("List the VMs at the console, on {subject}", "qm list", node="{subject}"),
-    pvefleet_step(
-        "",
-        _failover_accepting("FOV-W-0024"),
-        condition="To continue without the node",
-    ),
+    _failover_accepting("FOV-W-0024", condition="To continue without the node"),
     acceptable=True,
 )
 
@@ -199,11 +183,7 @@ DISK_TIMES_DIFFER = Kind(
     "The guest's disks on shared storage are current, but its replicated disks lack the latest writes. A database or "
     "volume group that spans both kinds of disk becomes inconsistent.",
     manual_step("Check which data is on each disk"),
-    pvefleet_step(
-        "",
-        _failover_accepting("FOV-W-0025"),
-        condition="If the disks are independent of each other",
-    ),
+    _failover_accepting("FOV-W-0025", condition="If the disks are independent of each other"),
     acceptable=True,
 )
 
@@ -234,11 +214,7 @@ FILE_MISSING_ON_TARGET = Kind(
     "The guest does not start without its hookscript, its cloud-init snippets and the sources of its lxc.mount.entry "
     "lines. Replication does not copy them.",
     manual_step("Put the file on the target and run the command again"),
-    pvefleet_step(
-        "",
-        _failover_accepting("FOV-W-0028"),
-        condition="To move the guest and leave it stopped",
-    ),
+    _failover_accepting("FOV-W-0028", condition="To move the guest and leave it stopped"),
     acceptable=True,
 )
 
@@ -247,11 +223,7 @@ KEY_NOT_LOADED = Kind(
     "the encryption key of a guest's replica is not loaded",
     "The replica is in an encrypted ZFS dataset. The guest cannot start until the key is loaded on the target node.",
     manual_step("Load the key on the target with zfs load-key -a, and run the command again"),
-    pvefleet_step(
-        "",
-        _failover_accepting("FOV-W-0029"),
-        condition="To move the guest and leave it stopped",
-    ),
+    _failover_accepting("FOV-W-0029", condition="To move the guest and leave it stopped"),
     acceptable=True,
 )
 
@@ -261,7 +233,7 @@ REPLICA_IN_UNAVAILABLE_POOL = Kind(
     "The guest is also replicated to a node whose pool is suspended or not imported. The age of that replica is "
     "unknown.",
     manual_step("Make the pool available, and run the command again"),
-    pvefleet_step("", _failover_accepting("FOV-W-0030"), condition="To use the other replica"),
+    _failover_accepting("FOV-W-0030", condition="To use the other replica"),
     acceptable=True,
 )
 
@@ -272,11 +244,7 @@ REPLICA_OF_UNKNOWN_GUEST = Kind(
     "VMID. If the VMID was reused, the guest would start with another guest's disks.",
     manual_step("Check that the guest already existed at the time of the replica"),
     manual_step("restore the guest from a backup, or repair its node", condition="If it did not"),
-    pvefleet_step(
-        "",
-        _failover_accepting("FOV-W-0031"),
-        condition="If the replica belongs to this guest",
-    ),
+    _failover_accepting("FOV-W-0031", condition="If the replica belongs to this guest"),
     acceptable=True,
     per_subject=True,
 )

@@ -165,9 +165,7 @@ class SetExpectedVotes(Procedure[Premise]):
         if outcome.is_open and outcome.observe:
             members = membership(outcome.observe(frozenset()))
             if returned := [node for node in outcome.premise.absent if members.seen_by(node)]:
-                yield remark(
-                    f"This run no longer applies, because {listed(returned)} rejoined the cluster"
-                )
+                yield remark(f"This run no longer applies, because {listed(returned)} rejoined the cluster")
                 yield suggest(outcome.abort_command)
         if not outcome.applied:
             return
