@@ -43,7 +43,7 @@ def missing_on_disk(facts: ClusterFacts, guest: Guest, name: str, disk: str, ins
     storages = sorted({storage for snapshot in snapshots for storage, _ in volumes_of(snapshot)})
     known = replication_view(facts).storages or {}
     return Candidate(
-        Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, name, None),
+        Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, name, None, command=""),
         f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {name} --force 1",
         inspection,
         tuple(storages),

@@ -190,7 +190,7 @@ def _ram_orphans(
                 if volume.partition(":")[0] in storages
             }:
                 continue
-            orphan = Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset))
+            orphan = Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset), command="")
             tools = tools_of_snapshots(snapshot.name for snapshot in pool.snapshots.get(dataset, ()))
             yield _keep_for(tools, _candidate(facts, orphan, dataset))
 
@@ -214,7 +214,7 @@ def _snapshot_candidate(
 ) -> Candidate:
     node, vmid = place
     full = f"{dataset}@{name}"
-    return _candidate(facts, Orphan(kind, node, vmid, dataset, name, _size(facts, node, full)), full)
+    return _candidate(facts, Orphan(kind, node, vmid, dataset, name, _size(facts, node, full), command=""), full)
 
 
 def _candidate(facts: ClusterFacts, orphan: Orphan, destroyed: str) -> Candidate:

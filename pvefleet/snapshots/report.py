@@ -75,7 +75,7 @@ class Orphan:
     dataset: str
     snapshot: str
     bytes: int | None
-    command: str = ""
+    command: str
     kept_for: tuple[str, ...] = ()
     doubt: str = ""
     inspection: str = ""

@@ -154,13 +154,15 @@ def _ram_candidate(node: str, listing: StorageVolumes, ram: DiskSnapshot) -> Can
     # A raw image on Btrfs is a subvolume whose name lacks the suffix of its volume ID.
     suffix = ".raw" if listing.type == "btrfs" and "." not in ram.path else ""
     volume = f"{listing.storage}:{ram.path}{suffix}"
-    orphan = Orphan(OrphanKind.NO_ENTRY, node, ram.vmid, volume, ram.name, None)
+    orphan = Orphan(OrphanKind.NO_ENTRY, node, ram.vmid, volume, ram.name, None, command="")
     command = join(("pvesm", "free", volume))
     return Candidate(orphan, command, search_command(volume), (listing.storage,), deletes_volume=True)
 
 
 def _snapshot_candidate(facts: ClusterFacts, node: str, listing: StorageVolumes, snapshot: DiskSnapshot) -> Candidate:
-    orphan = Orphan(OrphanKind.NO_ENTRY, node, snapshot.vmid, f"{listing.storage}:{snapshot.disk}", snapshot.name, None)
+    orphan = Orphan(
+        OrphanKind.NO_ENTRY, node, snapshot.vmid, f"{listing.storage}:{snapshot.disk}", snapshot.name, None, command=""
+    )
     storage = (replication_view(facts).storages or {}).get(listing.storage)
     argv = _removal_argv(storage, listing, snapshot) if storage else ()
     doubt = "" if argv else f"the command for storage {listing.storage} is unknown"
