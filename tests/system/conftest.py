@@ -52,7 +52,12 @@ class CommandResult:
     seconds: float
 
     def __post_init__(self) -> None:
-        check_last_line("a command on the lab", self.err if "error: " in self.err else self.out)
+        screen = self.err if "error: " in self.err else self.out
+        last_line = screen.rstrip().rpartition("\n")[2]
+        if last_line.startswith('{"kind": ') and last_line.endswith("}"):
+            # A run prints its whole report as one line of JSON.
+            screen = json.loads(last_line).get("next_command") or ""
+        check_last_line("a command on the lab", screen)
 
     @property
     def document(self) -> dict[str, Any]:
