@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.possible_moves import HaMove, MoveCause, moves_when_armed, possible_moves
@@ -53,7 +54,8 @@ def _describe(move: HaMove) -> str:
 
 
 def _consequences_of(steps: Iterable[Step]) -> list[Consequences]:
-    return [step.consequences for step in steps if step.consequences]
+    """Return the consequences in order. Those that consecutive steps share are returned once."""
+    return [part for part, _ in groupby(step.consequences for step in steps if step.consequences)]
 
 
 def _new_moves(facts: ClusterFacts, consequences: Sequence[Consequences], known: Collection[HaMove]) -> list[HaMove]:

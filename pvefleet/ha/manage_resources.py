@@ -354,12 +354,7 @@ class RemoveGuests(_ManageGuests):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Change the rules first, because ``ha-manager`` refuses to change a rule that lists a non-HA guest."""
-        rule_changes = tuple(
-            rule_steps.change_rule_step(
-                rule.name, rule.before, rule.after, through=premise.through, unmanaged=rule.unmanaged
-            )
-            for rule in premise.rules
-        )
+        rule_changes = rule_steps.removal_steps(premise.rules, through=premise.through)
         for lane in _ManageGuests.lanes(self, premise):
             yield Lane((*rule_changes, *lane.steps))
 

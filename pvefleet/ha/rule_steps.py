@@ -120,6 +120,17 @@ def rule_changes_for_removal(facts: ClusterFacts, view: HaModel, sids: Collectio
     return tuple(sorted(kept, key=lambda rule: (rule.before.type != RuleKind.RESOURCE_AFFINITY, rule.name)))
 
 
+def removal_steps(rules: Sequence[RuleChange], *, through: str) -> tuple[Step, ...]:
+    """Return the steps for :func:`rule_changes_for_removal`. They share their consequences, which are checked once."""
+    settings = {rule.name: rule.after for rule in rules}
+    together = Consequences(changes_ha=partial(with_rules, changes=settings))
+    steps = (
+        change_rule_step(rule.name, rule.before, rule.after, through=through, unmanaged=rule.unmanaged)
+        for rule in rules
+    )
+    return tuple(replace(step, consequences=together) for step in steps)
+
+
 def _change_step(
     name: str,
     before: RuleSettings | None,
