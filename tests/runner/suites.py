@@ -105,7 +105,7 @@ ROTATING = (
     _lab_suite("lab", "lab and not (smoke or story or chained or zfs or two_labs)", LABS, shard_count=51),
     _lab_suite("chained", "lab and chained", LABS, by_file=True),
     _lab_suite("two-labs", "two_labs", workers="0", shard_count=2),
-    Suite("sweeps", "sweep and not lab", shard_count=24, options=("--every-moment",), background=True),
+    Suite("sweeps", "sweep and not lab", shard_count=36, options=("--every-moment",), background=True),
     Suite("lowest", "not (lab or alone)", shard_count=4, options=_NOT_WITH_OLD_LIBRARIES, lowest=True),
 )
 """The suites of which CI runs one shard."""
