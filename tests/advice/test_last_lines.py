@@ -18,6 +18,12 @@ ENABLE = "pvefleet replication.enable 120-0"
 ACCEPT = f"{ENABLE} --accept JOB-E-0005:120-0=REASON"
 
 
+@pytest.fixture(autouse=True)
+def piped_output(monkeypatch: pytest.MonkeyPatch) -> None:
+    """pytest-xdist sets a width, at which the last line would be wrapped."""
+    monkeypatch.delenv("COLUMNS", raising=False)
+
+
 @pytest.fixture
 def returned_node(tmp_path: Path) -> MemoryBackend:
     return MemoryBackend(tmp_path, unreplicated_data(disable=True)())
