@@ -10,17 +10,19 @@ from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.replicas.volumes import FALSE_VALUES, first_volume, is_shared, is_volume, split_properties
+from pvefleet.cluster.replicas.volumes import first_volume, is_volume, split_properties
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import FREE_SPACE_UNKNOWN, STORAGE_NEARLY_FULL
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.state import bytes_of
+from pvefleet.storage.operations import snapshot_allocates_full_size
+from pvefleet.storage.types import is_shared
+from pvefleet.storage.types import uses_volume_chain as uses_volume_chain
 
 RamStates = Mapping[int, tuple[str, int]]
 """For each VMID, the storage on which the VM's RAM is saved and the size in bytes."""
-_CHAIN = "snapshot-as-volume-chain"
 _GIB = 2**30
 
 
@@ -49,11 +51,6 @@ def shared_storages(facts: ClusterFacts, guest: Guest) -> tuple[str, ...]:
     known = replication_view(facts).storages or {}
     used = storages_of(guest.conf) if guest.conf else frozenset[str]()
     return tuple(sorted(name for name in used if name in known and is_shared(known[name])))
-
-
-def uses_volume_chain(storage: Storage | None) -> bool:
-    """Return whether the storage keeps snapshots of qcow2 disks as a chain of backing volumes."""
-    return storage is not None and (storage.get(_CHAIN) or "0").lower() not in FALSE_VALUES
 
 
 def full_storage_findings(
@@ -154,5 +151,5 @@ def _thick_disks(guest: Guest, storages: Mapping[str, Storage]) -> Iterator[tupl
     for key, value in guest.conf.options if guest.conf else ():
         if ".qcow2" in value and is_volume(key) and "media=cdrom" not in value:
             storage = storages.get(first_volume(value).partition(":")[0])
-            if storage and storage.type == "lvm":
+            if storage and snapshot_allocates_full_size(storage, first_volume(value)):
                 yield storage.id, bytes_of(split_properties(value)[1].get("size", "")) or 0

@@ -38,6 +38,7 @@ from pvefleet.findings.preflight import (
 from pvefleet.membership.former_guests import former_guest_findings, overwritten_data_findings
 from pvefleet.membership.preflight_records import Candidate, Standing
 from pvefleet.membership.separated_guests import rejoin_steps
+from pvefleet.storage.types import local_location
 
 Links = Mapping[int, Mapping[str, str]]
 """Link addresses, by link number and then by node."""
@@ -313,15 +314,6 @@ def _cluster_storages(members: Sequence[NodeFacts]) -> tuple[Storage, ...]:
     return next((copy for copy in copies if copy is not None), ())
 
 
-_LOCATION_OPTIONS = {"dir": "path", "zfspool": "pool", "lvm": "vgname", "lvmthin": "thinpool", "btrfs": "path"}
-"""Storage types that use a node's local disks, each with the option that gives its location."""
-
-
 def _storage_location(storage: Storage) -> tuple[str, str] | None:
-    key = _LOCATION_OPTIONS.get(storage.type)
-    location = storage.get(key) if key and not storage.shared else None
-    return (
-        (storage.type, f"{storage.get('vgname')}/{location}" if storage.type == "lvmthin" else location)
-        if location
-        else None
-    )
+    location = local_location(storage)
+    return (storage.type, location) if location else None

@@ -32,9 +32,7 @@ from pvefleet.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node
 from pvefleet.runbooks.unread_sources import placement_failures
-
-_NETWORK_STORAGE_TYPES = ("nfs", "cifs", "cephfs", "glusterfs", "pbs")
-"""Storage types that are network shares, which hang while their server is unreachable."""
+from pvefleet.storage.types import type_of
 
 
 @dataclass(eq=False, repr=False)
@@ -294,7 +292,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
         "other_sites": [],
         "all_imports": ALL_IMPORTS,
         "other_storages": [
-            name for name, storage in (replication.storages or {}).items() if storage.type not in _NETWORK_STORAGE_TYPES
+            name for name, storage in (replication.storages or {}).items() if not type_of(storage).is_share
         ],
         "links": sorted({link for node in nodes.values() for link in node.links}),
         "qdevice": (record.conf.qdevice.host or "") if record and record.conf.qdevice else "",

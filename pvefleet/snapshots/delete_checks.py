@@ -32,7 +32,7 @@ from pvefleet.guests.replicas.snapshot_disks import (
     jobs_to_run_first,
     snapshots_on_all_disks,
 )
-from pvefleet.guests.storages import uses_volume_chain, volumes_of
+from pvefleet.guests.storages import volumes_of
 from pvefleet.replication.run_checks import last_failure, run_blocker_findings
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.clocks import prune_clock
@@ -43,6 +43,7 @@ from pvefleet.snapshots.references import deletion_blockers
 from pvefleet.snapshots.report import SnapshotOrigin
 from pvefleet.snapshots.retention import DatedSnapshot, Keep, expired_snapshots
 from pvefleet.snapshots.saved_ram import can_save_ram
+from pvefleet.storage.operations import has_internal_snapshots
 
 _PRUNABLE_ORIGINS = frozenset({SnapshotOrigin.MANUAL, SnapshotOrigin.AUTOMATIC})
 _HALF_DELETED = "delete"
@@ -246,6 +247,6 @@ def may_pause(facts: ClusterFacts, guest: Guest) -> bool:
     if guest.conf is None or not can_save_ram(guest):
         return False
     return any(
-        name.endswith(".qcow2") and storage in storages and not uses_volume_chain(storages[storage])
+        storage in storages and has_internal_snapshots(storages[storage], name)
         for storage, name in volumes_of(guest.conf)
     )

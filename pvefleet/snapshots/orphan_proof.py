@@ -11,9 +11,10 @@ from pvefleet.cluster.verdict import Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import Guest, guests_by_vmid
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
-from pvefleet.guests.storages import uses_volume_chain, volumes_of
+from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.volume_users import configs_are_complete, guests_are_idle, users_of, volume_is_unreferenced
 from pvefleet.snapshots.report import Orphan, OrphanKind
+from pvefleet.storage.types import uses_volume_chain
 
 IN_VOLUME_CHAIN = "newer volumes of the chain may depend on the snapshot"
 

@@ -20,17 +20,11 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.storage_fit import NodeStorages, node_storages
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
-from pvefleet.guests.storages import uses_volume_chain
 from pvefleet.snapshots.saved_ram import can_save_ram
+from pvefleet.storage.operations import can_snapshot, is_volume_chain
 
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|mp)[0-9]+|efidisk0|tpmstate0|rootfs")
 _CLOUD_INIT = "-cloudinit"
-_FORMATS: Mapping[str, frozenset[str]] = {
-    **dict.fromkeys(("dir", "nfs", "cifs", "cephfs", "glusterfs", "lvm"), frozenset({"qcow2"})),
-    "btrfs": frozenset({"qcow2", "raw", "subvol"}),
-    **dict.fromkeys(("iscsi", "iscsidirect", "pbs", "esxi"), frozenset[str]()),
-}
-"""The formats that support snapshots, for storage types that restrict them. Other types have no known restriction."""
 _LIVE_CHAINS_SINCE = (10, 0)
 """The machine version from which QEMU can change the volume chain of a running VM."""
 _PREVENTS_SAVING_RAM = re.compile(r"hostpci[0-9]+|virtiofs[0-9]+|amd-sev|intel-tdx")
@@ -132,7 +126,7 @@ def _disk_obstacle(guest: Guest, storages: NodeStorages, key: str, volume: str) 
     if volume.startswith("/"):
         return Obstacle(f"{key} is the host path {volume}, not a storage volume", Need.HOST_PATH, (key,))
     storage = storages.defined.get(volume.partition(":")[0])
-    if storage and storage.type in _FORMATS and volume.rpartition(".")[2] not in _FORMATS[storage.type]:
+    if storage and not can_snapshot(storage, volume):
         return Obstacle(f"{key} ({volume}) does not support snapshots with this storage and format")
     return _storage_obstacle(guest, storages, key, volume)
 
@@ -150,7 +144,7 @@ def _is_live_chain(facts: ClusterFacts, guest: Guest, volume: str) -> bool:
     if not (volume.endswith(".qcow2") and guest.conf and can_save_ram(guest)):
         return False
     storage = (replication_view(facts).storages or {}).get(volume.partition(":")[0])
-    return uses_volume_chain(storage) and volume in dict(_volumes(guest.conf.options)).values()
+    return is_volume_chain(storage, volume) and volume in dict(_volumes(guest.conf.options)).values()
 
 
 def _chain_obstacle(facts: ClusterFacts, guest: Guest, key: str, volume: str) -> Obstacle | None:

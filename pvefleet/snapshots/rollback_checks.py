@@ -10,6 +10,7 @@ from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import REPLICABLE
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import UsageError
@@ -36,12 +37,13 @@ from pvefleet.guests.replicas.snapshot_disks import (
 )
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
-from pvefleet.guests.storages import uses_volume_chain, volumes_of
+from pvefleet.guests.storages import volumes_of
 from pvefleet.snapshots import references, volume_orphans
 from pvefleet.snapshots.delete_checks import unread_replica_finding, why_job_cannot_run
 from pvefleet.snapshots.external_tools import tools_of_snapshots
 from pvefleet.snapshots.prerequisites import rollback_obstacles
 from pvefleet.snapshots.unread_storages import unread_volume_findings
+from pvefleet.storage.operations import rolls_back_only_to_newest
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,8 +113,8 @@ def _newer_in_config(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[st
     chains = {
         (storage, name)
         for storage, name in volumes_of(snapshot)
-        if storage in storages
-        if storages[storage].type == "zfs" or (name.endswith(".qcow2") and uses_volume_chain(storages[storage]))
+        if storage in storages and storages[storage].type != REPLICABLE
+        if rolls_back_only_to_newest(storages[storage], name)
     }
     for other in guest.conf.snapshots if guest.conf and chains else ():
         if (other.snaptime or 0) > (snapshot.snaptime or 0) and not chains.isdisjoint(volumes_of(other)):

@@ -22,10 +22,7 @@ from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.volume_users import disk_name
 from pvefleet.snapshots.volume_snapshots import storage_listings
-
-_WITHOUT_SNAPSHOTS = frozenset({"iscsi", "iscsidirect", "pbs", "esxi"})
-_LISTABLE = frozenset({"dir", "nfs", "cifs", "cephfs", "glusterfs", "btrfs", "lvm", "lvmthin", "rbd"})
-"""The storage types that the VOLUMES section can list."""
+from pvefleet.storage.operations import has_listed_snapshots, may_have_snapshots
 
 
 def unread_storage_findings(
@@ -53,7 +50,7 @@ def unread_volume_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSna
     expected = (
         (guest.node, storage, volume)
         for storage, volume in volumes_of(snapshot)
-        if storage not in storages or storages[storage].type in _LISTABLE
+        if storage not in storages or has_listed_snapshots(storages[storage])
     )
     return _findings(facts, expected)
 
@@ -88,7 +85,7 @@ def _findings(facts: ClusterFacts, expected: Iterable[tuple[str, str, str]]) -> 
 
 def _why_unread(facts: ClusterFacts, node: str, storage_id: str, volume: str) -> str:
     storage = (replication_view(facts).storages or {}).get(storage_id)
-    if storage is not None and storage.type in _WITHOUT_SNAPSHOTS:
+    if storage is not None and not may_have_snapshots(storage):
         return ""
     if storage is not None and storage.type == REPLICABLE:
         pool, root = pools_by_node(facts).get(node), storage.get("pool")

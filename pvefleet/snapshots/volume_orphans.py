@@ -10,25 +10,24 @@ from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
-from pvefleet.guests.storages import uses_volume_chain, volumes_of
+from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.volume_users import disk_name, search_command, users_of
 from pvefleet.snapshots.orphan_proof import IN_VOLUME_CHAIN, Candidate, missing_on_disk
 from pvefleet.snapshots.report import Orphan, OrphanKind
 from pvefleet.snapshots.volume_snapshots import (
     DiskSnapshot,
-    Place,
     listed_places,
     listed_snapshots,
     ram_states,
-    snapshot_places,
     storage_listings,
 )
+from pvefleet.storage.naming import Place, snapshot_places
+from pvefleet.storage.types import directory_of, is_shared, uses_volume_chain
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +171,7 @@ def _snapshot_candidate(facts: ClusterFacts, node: str, listing: StorageVolumes,
 
 
 def _removal_argv(storage: Storage, listing: StorageVolumes, snapshot: DiskSnapshot) -> tuple[str, ...]:
-    path = f"{storage.get('path') or f'/mnt/pve/{listing.storage}'}/images/{snapshot.path}"
+    path = f"{directory_of(storage)}/images/{snapshot.path}"
     if snapshot.inside:
         return "qemu-img", "snapshot", "-d", snapshot.name, path
     match listing.type:

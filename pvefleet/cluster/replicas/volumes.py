@@ -9,24 +9,16 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
+from pvefleet.storage.types import is_shared as is_shared
 
 _VOLUME_KEY = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs)")
 _CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit(?:\.[a-z0-9]+)?$")
 _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
-_SHARED_TYPES = frozenset(
-    {"nfs", "cifs", "cephfs", "rbd", "iscsi", "iscsidirect", "glusterfs", "pbs", "zfs", "drbd", "esxi"}
-)
-"""Storage types that are always shared. Other types are shared only if storage.cfg sets ``shared``."""
 REPLICABLE = "zfspool"
 _IMPLICIT = "local"
 """The storage that exists even if storage.cfg does not list it."""
 _PENDING = "the pending changes"
 FALSE_VALUES = frozenset({"0", "no", "off", "false"})
-
-
-def is_shared(storage: Storage) -> bool:
-    """Return whether a storage has the same content on every node that uses it."""
-    return bool(storage.shared) or storage.type in _SHARED_TYPES
 
 
 @dataclass(frozen=True, slots=True)

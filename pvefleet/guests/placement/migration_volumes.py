@@ -14,14 +14,16 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.replicas.volumes import FALSE_VALUES, REPLICABLE, dataset_of, is_shared, split_properties
+from pvefleet.cluster.replicas.volumes import FALSE_VALUES, REPLICABLE, dataset_of, split_properties
 from pvefleet.core.advice import Fix, manual_step, native_step
 from pvefleet.core.program import PROGRAM
 from pvefleet.guests.placement.fit import Doubt, Need, Obstacle
 from pvefleet.guests.placement.storage_fit import NodeStorages
-from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap, why_not_importable
+from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.placement.target_node import TargetNode
 from pvefleet.guests.replicas.state import bytes_of
+from pvefleet.storage.operations import can_export, can_migrate_from, migration_keeps_snapshots, why_not_importable
+from pvefleet.storage.types import is_shared
 
 _DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")
 _BASE = re.compile(r":(?:[0-9]+/)?((?:base|basevol)-[0-9]+-[^/]+)/")
@@ -29,8 +31,6 @@ _BASE = re.compile(r":(?:[0-9]+/)?((?:base|basevol)-[0-9]+-[^/]+)/")
 _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-")
 _CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit")
 _NEW_VOLUME = re.compile(r"[0-9]+(?:\.[0-9]+)?")
-_MIGRATABLE_TYPES = frozenset({"dir", "btrfs", "zfspool", "lvmthin", "lvm"})
-"""The types of local storage whose volumes can be migrated."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,7 +259,7 @@ def _content_type(guest: MigratingGuest, volume: _Volume) -> str:
 def _local_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage) -> str:
     """Return why a volume on local storage cannot be migrated, apart from its snapshots, or an empty string."""
     key, name, kind = volume.key, volume.name, storage.type
-    if kind not in _MIGRATABLE_TYPES:
+    if not can_migrate_from(storage):
         return f"disk {key} is on storage {storage.id}, whose type {kind} does not support migration"
     if base := _BASE.search(name):
         return f"disk {key} is a linked clone of {base[1]} and cannot be migrated without this base image"
@@ -275,18 +275,16 @@ def _local_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage) ->
 
 def _snapshot_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
     """Return why a volume's snapshots or its qcow2 format block the migration, or an empty string."""
-    key, kind, qcow2 = volume.key, storage.type, volume.name.endswith(".qcow2")
+    key, kind = volume.key, storage.type
     copied_in_full = not (guest.job and volume.replicated and kind == REPLICABLE)
     if volume.snapshots and guest.type == "qemu" and guest.running and copied_in_full:
         alternative = (
             f", or replicate it: {PROGRAM} replication.create {guest.vmid} {target}" if kind == REPLICABLE else ""
         )
         return f"local disk {key} has snapshots, which blocks live migration; shut down the VM first{alternative}"
-    chain = (storage.get("snapshot-as-volume-chain") or "0").lower() not in FALSE_VALUES
-    kept = kind in (REPLICABLE, "btrfs") or (guest.type == "qemu" and qcow2 and not chain)
-    if volume.snapshots and not kept:
+    if volume.snapshots and not migration_keeps_snapshots(storage, volume.name, guest.type):
         return f"disk {key} has snapshots, which cannot be migrated from storage {storage.id}"
-    if kind == "lvm" and qcow2 and not _is_mirrored(guest, volume):
+    if not can_export(storage, volume.name) and not _is_mirrored(guest, volume):
         return f"disk {key} is qcow2 on LVM, which can only be migrated as a regular disk of a running VM"
     return ""
 

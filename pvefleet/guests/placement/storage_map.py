@@ -8,22 +8,13 @@ from dataclasses import dataclass, replace
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.replicas.volumes import first_volume, is_shared
+from pvefleet.cluster.replicas.volumes import first_volume
 from pvefleet.core.errors import UsageError
 from pvefleet.guests.needs import Needs
+from pvefleet.storage.types import is_shared
 
 _ID = r"[A-Za-z][A-Za-z0-9._-]*[A-Za-z0-9]"
 _ENTRY = re.compile(rf"(?:({_ID}):)?({_ID})")
-_FILES = frozenset({"raw", "qcow2", "vmdk"})
-_IMPORTED_FORMATS = {
-    "dir": _FILES | {"subvol"},
-    "btrfs": frozenset({"raw", "subvol", "btrfs"}),
-    "zfspool": frozenset({"zfs"}),
-    **dict.fromkeys(("nfs", "cifs", "glusterfs"), _FILES),
-    **dict.fromkeys(("lvm", "lvmthin", "rbd"), frozenset({"raw"})),
-    **dict.fromkeys(("zfs", "iscsi", "iscsidirect"), frozenset[str]()),
-}
-"""What ``pvesm import`` accepts, by storage type."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,14 +58,3 @@ class StorageMap:
 
 
 SAME_STORAGES = StorageMap()
-
-
-def why_not_importable(volume: str, source: Storage, target: Storage, *, has_snapshots: bool) -> str:
-    """Return why *target* cannot receive an exported volume; empty if it can, or if it is a third-party plugin."""
-    if source.type == "zfspool" or (source.type == "btrfs" and has_snapshots):
-        exported = source.type.removesuffix("pool")
-    else:
-        exported = next((name for name in ("qcow2", "vmdk", "subvol") if volume.endswith(f".{name}")), "raw")
-    if exported in _IMPORTED_FORMATS.get(target.type, {exported}):
-        return ""
-    return f"storage {target.id} of type {target.type} cannot import the format {exported}"

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.replicas.volumes import FALSE_VALUES, is_shared
+from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
@@ -28,6 +28,7 @@ from pvefleet.guests.placement.target_node import target_node
 from pvefleet.guests.storages import storages_of
 from pvefleet.recovery.guest_restore.checks import writable_nodes
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
+from pvefleet.storage.operations import allocates_thinly
 
 _FALLBACK_STORAGE = "local"
 """Where Proxmox VE restores a disk that was a device of the host."""
@@ -111,7 +112,7 @@ class Placer:
         for name, full_size in self._sizes(backup, thin=False).items():
             account = self._account(node, name)
             self._promised[account] += full_size
-            is_thin = _is_thin(self._storages[name], backup.type)
+            is_thin = allocates_thinly(self._storages[name], backup.type)
             if is_thin and self._promised[account] > self._free.get((node, name), 0):
                 tight.append(name)
                 self._overcommitted[account] = node
@@ -196,7 +197,7 @@ class Placer:
             if disk.content is DiskContent.INCLUDED and not included:
                 # A container without a size limit.
                 needed = backup.size
-            elif thin and name in self._storages and _is_thin(self._storages[name], backup.type):
+            elif thin and name in self._storages and allocates_thinly(self._storages[name], backup.type):
                 # A backup server reports the full size of a VM's disks, which says nothing about their data.
                 has_known_data = disk.content is DiskContent.INCLUDED and (backup.is_file or backup.type != "qemu")
                 share = backup.size * needed // included if has_known_data else 0
@@ -209,11 +210,3 @@ class Placer:
 
     def _account(self, node: str, storage: str) -> tuple[str, str]:
         return ("" if is_shared(self._storages[storage]) else node), storage
-
-
-def _is_thin(storage: Storage, guest_type: str) -> bool:
-    """Return whether a new volume takes only the space of its data."""
-    if storage.type == "zfspool":
-        sparse = storage.get("sparse")
-        return guest_type == "lxc" or (sparse is not None and sparse.lower() not in FALSE_VALUES)
-    return storage.type != "lvm" and storage.get("preallocation") not in ("falloc", "full")

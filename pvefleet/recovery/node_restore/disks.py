@@ -17,6 +17,7 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.storage.types import type_of
 
 HOLDER = "node.restore"
 READS = frozenset({HELD_GUESTS, HELD_VOLUMES, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, REPLICA_FILES})
@@ -65,7 +66,7 @@ def _volume_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, volume: str
 def _mount_caveat(storage: Storage) -> str:
     """Without ``is_mountpoint``, Proxmox VE lists the empty directory under an unmounted disk, and reports no error."""
     is_unchecked = (storage.get("is_mountpoint") or "no").lower() in ("0", "no", "off", "false")
-    if storage.type in ("dir", "btrfs") and is_unchecked:
+    if "path" in type_of(storage).location_options and is_unchecked:
         return f", or the file system of {storage.get('path')} is not mounted"
     return ""
 
