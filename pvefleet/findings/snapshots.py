@@ -162,7 +162,8 @@ UNMANAGED_SNAPSHOTS_BLOCK = Kind(
 ROLLBACK_IMPOSSIBLE = Kind(
     "SNT-E-0018",
     "cannot roll back to this snapshot",
-    "The snapshot is incomplete, is missing on one of the guest's disks, or needs a storage that the node cannot use.",
+    "The snapshot is incomplete, is missing on one of the guest's disks, or needs a storage that the node cannot use "
+    "or that lacks the space for the rollback.",
     manual_step("Choose another snapshot"),
     pvefleet_step("List the snapshots", "pvefleet snapshot.list --guests {subject}"),
 )
@@ -231,7 +232,8 @@ FREE_SPACE_UNKNOWN = Kind(
     "SNT-W-0025",
     "free space of a storage is unknown",
     "On one node, pvesm status did not respond or reported the storage as inactive. A single unresponsive storage "
-    "blocks the report for all of them. A new snapshot could fill the storage.",
+    "blocks the report for all of them. A new snapshot could fill the storage. For a rollback on LVM with "
+    "saferemove, vgs did not respond. Without enough free space, that rollback leaves the VM without its disk.",
     accept_step("SNT-W-0025:{subject}", condition="To take the snapshot anyway"),
     native_step("Check the storages on {node}", "pvesm status", node="{node}"),
     acceptable=True,

@@ -42,6 +42,7 @@ from pvefleet.snapshots import references, volume_orphans
 from pvefleet.snapshots.delete_checks import unread_replica_finding, why_job_cannot_run
 from pvefleet.snapshots.external_tools import tools_of_snapshots
 from pvefleet.snapshots.prerequisites import rollback_obstacles
+from pvefleet.snapshots.rollback_space import rollback_space_findings
 from pvefleet.snapshots.unread_storages import unread_volume_findings
 from pvefleet.storage.operations import rolls_back_only_to_newest
 
@@ -157,6 +158,7 @@ def rollback_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot
     if newer.configured:
         message = f"rolling back to {snapshot.name} deletes the newer snapshots of {name}"
         yield ROLLBACK_DELETES_SNAPSHOTS.finding(subject, message, newer.configured, snapshot=newer.configured[0])
+    yield from rollback_space_findings(facts, guest, snapshot, deleted_first=newer.configured)
     if newer.foreign:
         yield _unmanaged_finding(guest, newer.foreign)
     yield from references.rollback_blocker_findings(

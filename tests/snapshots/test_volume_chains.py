@@ -87,3 +87,26 @@ def test_an_unread_machine_version_is_reported_but_does_not_refuse_the_deletion(
 @pytest.mark.parametrize(("free_gib", "refusals"), [(2100, ("SNT-W-0021:san",)), (4000, ())])
 def test_a_snapshot_on_thick_lvm_needs_the_full_size_of_the_disk(free_gib: int, refusals: tuple[str, ...]) -> None:
     assert plan(CreateSnapshots("100", "three"), world_with_chain(free_gib=free_gib)).refusals == refusals
+
+
+def plan_wiping_rollback(snapshot: str, free_gib: int | None, option: str = "\tsaferemove 1\n") -> PlanReport:
+    world = world_with_chain(status="stopped")
+    world.storage_cfg = world.storage_cfg.replace("vgname san\n", f"vgname san\n{option}")
+    world.group_free_bytes = {} if free_gib is None else {"san": free_gib << 30}
+    return plan(make_rollback(snapshot), world)
+
+
+@pytest.mark.parametrize(
+    ("free_gib", "refusals"),
+    [(100, ("SNT-E-0018:100",)), (2000, ("SNT-E-0018:100",)), (2001, ()), (None, ("SNT-W-0025:san",))],
+)
+def test_a_rollback_with_saferemove_needs_space_for_the_disk(free_gib: int | None, refusals: tuple[str, ...]) -> None:
+    assert plan_wiping_rollback("two", free_gib).refusals == refusals
+
+
+def test_a_rollback_without_saferemove_needs_no_free_space() -> None:
+    assert plan_wiping_rollback("two", 0, option="").refusals == ()
+
+
+def test_the_deletion_of_a_newer_snapshot_frees_the_space_for_the_rollback() -> None:
+    assert plan_wiping_rollback("one", 1).refusals == ("SNT-W-0016:100",)

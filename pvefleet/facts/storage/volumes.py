@@ -25,6 +25,7 @@ class StorageVolumes:
         names: the volumes by their native names, such as ``100/vm-100-disk-0.qcow2`` or ``snap_vm-100-disk-0_before``.
         internal_snapshots: the internal snapshots of qcow2 files, each as file name and snapshot name.
         options: the arguments with which ``rbd`` reached the pool. Recordings up to release 0.5.0 have none.
+        free_bytes: the free space in the volume group of LVM with ``saferemove``; otherwise, or if unread, None.
     """
 
     storage: str
@@ -33,6 +34,7 @@ class StorageVolumes:
     names: tuple[str, ...]
     internal_snapshots: tuple[tuple[str, str], ...]
     options: tuple[str, ...] = ()
+    free_bytes: int | None = None
 
 
 _NAME = "volumes"
@@ -43,22 +45,23 @@ _NAME = "volumes"
 _STORAGES = r"""
 function out() {
   if (id != "" && !off && disks && (nodes == "" || index("," nodes ",", "," own ",")))
-    print type "|" id "|" chain "|" user "|" monitors "|" within "|" place
+    print type "|" id "|" chain "|" wipe "|" user "|" monitors "|" within "|" place
 }
 /^[a-z]+: / {
   out(); type = $1; sub(/:$/, "", type); id = $2; disks = 1; if (id == "local") implied = ""
-  nodes = off = chain = user = monitors = within = place = ""; next
+  nodes = off = chain = wipe = user = monitors = within = place = ""; next
 }
 { value = $0; sub(/^[ \t]*[^ \t]+[ \t]*/, "", value) }
 $1 == "content" { disks = value ~ /images|rootdir/ }
 $1 == "disable" { off = value != "0" }
 $1 == "nodes" { nodes = value }
 $1 == "snapshot-as-volume-chain" { if (value !~ /^(0|no|off|false)$/) chain = "chain" }
+$1 == "saferemove" { if (value !~ /^(0|no|off|false)$/) wipe = "wipe" }
 $1 == "username" { user = value }
 $1 == "monhost" { gsub(/[ ;,]+/, ",", value); monitors = value }
 $1 == "namespace" || $1 == "thinpool" { within = value }
 $1 == "path" || $1 == "vgname" || $1 == "pool" { place = value }
-END { out(); if (implied != "") print "dir|local|||||" implied }
+END { out(); if (implied != "") print "dir|local||||||" implied }
 """
 
 _READ = shell_script(__package__, "volumes.sh", SELECT_STORAGES=_STORAGES)
@@ -77,7 +80,7 @@ def _parse(text: str) -> tuple[StorageVolumes, ...]:
         kind, *columns = line.split("\t")
         if kind == "storage" and len(columns) == 2:
             found.append((columns[0], columns[1], []))
-        elif found and (kind, len(columns)) in (("whole", 0), ("name", 1), ("option", 1), ("inside", 2)):
+        elif found and (kind, len(columns)) in (("whole", 0), ("name", 1), ("option", 1), ("free", 1), ("inside", 2)):
             found[-1][2].append([kind, *columns])
         else:
             raise ParseError(_NAME, "expected a storage or a volume", line=number, excerpt=line)
@@ -90,6 +93,7 @@ def _parse(text: str) -> tuple[StorageVolumes, ...]:
             names=tuple(row[1].rstrip(" ") for row in rows if row[0] == "name"),
             internal_snapshots=tuple((row[1], row[2]) for row in rows if row[0] == "inside"),
             options=tuple(row[1] for row in rows if row[0] == "option"),
+            free_bytes=next((int(row[1]) for row in rows if row[0] == "free" and row[1].isdecimal()), None),
         )
         for storage, type_, rows in found
     )

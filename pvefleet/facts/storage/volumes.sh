@@ -25,6 +25,9 @@ logical() {
   found=$(timeout "$seconds" lvs --noheadings -o lv_name ${2:+-S "pool_lv=$2"} "$1") || return
   echo "$found" | sed -n 's/^ *\([^ ]\)/name\t\1/p'
 }
+free_space() {
+  timeout "$seconds" vgs --noheadings --units b --nosuffix -o vg_free "$1" | awk '{print "free\t" $1}'
+}
 ceph() {
   conf=/etc/pve/priv/ceph/$1.conf key=/etc/pve/priv/ceph/$1.keyring user=${2:-admin} monitors=$3 within=$4
   [ -r "$conf" ] || conf=/etc/pve/ceph.conf
@@ -38,9 +41,10 @@ ceph() {
   echo "$found" | awk 'NR > 1 {print "name\t" $1}'
 }
 printf '%s\n' "$config" | awk -v own="$own" -v implied="$local" "$SELECT_STORAGES" |
-while IFS='|' read -r type id chain user monitors within place; do
+while IFS='|' read -r type id chain wipe user monitors within place; do
   case $type in zfspool | iscsi | iscsidirect | pbs | esxi) continue ;; esac
   printf 'storage\t%s\t%s\n' "$id" "$type"
+  [ "$type $wipe" != "lvm wipe" ] || free_space "$place" </dev/null 2>/dev/null
   case $type in
   dir | nfs | cifs | cephfs | glusterfs | btrfs) files "${place:-/mnt/pve/$id}" "$chain" ;;
   lvm | lvmthin) logical "$place" "$within" ;;

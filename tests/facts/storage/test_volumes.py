@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -176,3 +177,21 @@ def test_unexpected_output_of_the_volumes_source_is_reported_as_unparsable(text:
     parsed = volumes.parse_volumes(Answers({"volumes": Answer(0, text.encode(), b"")}, 0.0, 0.0))
     assert parsed.problem is not None
     assert parsed.problem.kind is ProblemKind.NOT_UNDERSTOOD
+
+
+@pytest.mark.parametrize(
+    ("output", "status", "free"),
+    [("  322118352896\n", 0, 322118352896), ("      0\n", 0, 0), ("", 5, None)],
+    ids=["empty group", "full group", "missing group"],
+)
+def test_volumes_source_reads_the_free_space_of_lvm_with_saferemove(
+    node: FakeNode, output: str, status: int, free: int | None
+) -> None:
+    """The outputs and exit codes were captured from vgs of LVM 2.03.16, on a loop device."""
+    node.file("bin/vgs", f'#!/bin/sh\necho "$*" >>"$LOG"\nprintf \'{output}\'\nexit {status}\n')
+    (node.root / "bin/vgs").chmod(0o755)
+
+    parsed = node.read("lvm: san\n\tvgname wiped\n\tsaferemove 1\n\nlvm: other\n\tvgname plain\n\tsaferemove 0\n")
+
+    assert [(storage.free_bytes, storage.complete) for storage in parsed.value or ()] == [(free, True), (None, True)]
+    assert re.findall(".*vg_free.*", node.command_log()) == ["--noheadings --units b --nosuffix -o vg_free wiped"]

@@ -49,6 +49,8 @@ class Storages:
         An entry is ``NAME``, or ``FILE:SNAPSHOT`` for a snapshot inside a file. None means that the storage does not
         respond.
         """
+        self.group_free_bytes: dict[str, int] = {}
+        """The free space of LVM storages with ``saferemove``, by storage name."""
 
     def datasets(self, vmid: int) -> list[str]:
         """Return the datasets of the guest's disks on ``local-zfs``. A cloud-init volume holds no data."""
@@ -76,6 +78,7 @@ class Storages:
         for (storage, kind), names in self.storage_contents.get(node.name, {}).items():
             text += f"storage\t{storage}\t{kind}\n"
             text += "".join(f"option\t{option}\n" for option in _rbd_options(self.storage_cfg, storage))
+            text += f"free\t{self.group_free_bytes[storage]}\n" if storage in self.group_free_bytes else ""
             for name, _, tag in (entry.partition(":") for entry in _as_listed(kind, names)):
                 text += f"inside\t{name}\t{tag}\n" if tag else f"name\t{name}\n"
             text += "" if names is None else "whole\n"
