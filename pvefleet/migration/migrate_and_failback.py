@@ -30,6 +30,7 @@ from pvefleet.engine.transfer_watch import STALL_SECONDS, migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import from_replica, salvage
 from pvefleet.failover.data_loss import worst_loss
@@ -40,6 +41,7 @@ from pvefleet.guests.placement.prerequisites import migration_doubts
 from pvefleet.guests.placement.replica_fit import REPLICA_READS, deletion_notes, run_loses_no_data
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.placement.transfer_fit import transfer_findings
+from pvefleet.guests.placement.volume_fit import image_removal_argv, is_image_volume_id, volumes_are_absent
 from pvefleet.guests.replicas import last_copy
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.guests.steps import gates, guest_lanes, guest_marks, guest_state, power_tasks
@@ -414,15 +416,25 @@ def _unless_running_on_target(guest: Migration, step: Step) -> Step:
 
 
 def _clear_step(guest: Migration) -> Step:
+    volumes = tuple(filter(is_image_volume_id, guest.in_the_way))
+    datasets = tuple(image for image in guest.in_the_way if image not in volumes)
+    reads: set[Section] = set()
+    done: list[Check] = []
+    if datasets:
+        reads.add(ZFS)
+        done.append(partial(salvage.datasets_are_absent, node=guest.target, datasets=datasets))
+    if volumes:
+        reads.add(LOCAL_VOLUMES)
+        done.append(partial(volumes_are_absent, node=guest.target, volumes=volumes))
     return Step(
         id=f"clear/{guest.vmid}",
         title=f"remove the old cloud-init image of guest {guest.vmid} on {guest.target}",
-        reads=frozenset({ZFS}),
+        reads=frozenset(reads),
         gate=(),
         continues_after_failure=True,
-        act=tuple(Command(guest.target, ("zfs", "destroy", name), COMMAND_TIMEOUT) for name in guest.in_the_way),
+        act=tuple(Command(guest.target, image_removal_argv(image), COMMAND_TIMEOUT) for image in guest.in_the_way),
         targets=(Target(guest.vmid),),
-        done=(partial(salvage.datasets_are_absent, node=guest.target, datasets=guest.in_the_way),),
+        done=tuple(done),
         timeout=STEP_TIMEOUT,
     )
 

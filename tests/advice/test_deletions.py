@@ -43,7 +43,6 @@ MAY_SPELL_A_DELETION = {
     # These run the command in a step, behind the step's gate.
     "failover/from_replica.py",
     "failover/takeover_steps.py",
-    "migration/migrate_and_failback.py",
     "recovery/guest_restore/trial_program.py",
     "replication/steps.py",
     "snapshots/node_tasks.py",

@@ -15,9 +15,10 @@ from pvefleet.cluster.advice.deletion import Deletion
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.replicas.target_only import pool_of, replicated_datasets
-from pvefleet.cluster.replicas.volumes import dataset_of, first_volume, is_shared, is_volume
+from pvefleet.cluster.replicas.volumes import dataset_of, first_volume, is_volume
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.unread_sources import doubt_notes
+from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -31,9 +32,12 @@ from pvefleet.guests.placement.storage_fit import node_storages
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
+from pvefleet.storage.naming import copied_name
+from pvefleet.storage.types import Backend, backend_of, is_local
 
 _DISK = re.compile(r"[^/:]+:(?:.*/)?(?:vm|base|subvol|basevol)-[0-9]+-(?!cloudinit)[^/]+")
 _BASE = re.compile(r"([^:]+:base(?:vol)?-([0-9]+)-[^/]+)/")
+_CLOUD_INIT_VOLUME = re.compile(r"[^/:]+:(?:vm-[0-9]+-cloudinit(?:\.\w+)?|[0-9]+/vm-[0-9]+-cloudinit\.\w+)")
 _DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 
 
@@ -66,7 +70,7 @@ def misplaced_disks(facts: ClusterFacts, guest: Guest) -> Obstacle | None:
     disks = [
         volume
         for volume in attached_disks(guest).values()
-        if (storage := storages.get(volume.partition(":")[0])) and not is_shared(storage)
+        if (storage := storages.get(volume.partition(":")[0])) and is_local(storage)
     ]
     if not disks or any(_has_volume(facts, guest.node, volume) is not False for volume in disks):
         return None
@@ -99,12 +103,37 @@ def leftover_snapshots(facts: ClusterFacts, guest: Guest, name: str, disks: Mapp
 
 
 def cloud_init_images(facts: ClusterFacts, guest: Guest, node: str, storage_map: StorageMap) -> tuple[str, ...]:
-    """Return the guest's cloud-init images that already exist on the ZFS pools of *node*. They block a migration."""
-    storages, image = replication_view(facts).storages or {}, f":vm-{guest.vmid}-cloudinit"
-    volumes = (value.partition(",")[0] for _, value in (guest.conf.options if guest.conf else ()) if image in value)
-    names = (storage_map.target_of(volume.partition(":")[0], storages) for volume in volumes if volume.endswith(image))
-    images = (dataset_of(name + image, storages) for name in names if name in storages)
-    return tuple(name for name in images if (pool := pool_of(facts, node)) and name in pool.datasets)
+    """Return the guest's cloud-init images that already exist on local storages of *node*. They block a migration.
+
+    An image on ZFS is given as its dataset, and any other image as its volume ID.
+    """
+    storages, pool, found = replication_view(facts).storages or {}, pool_of(facts, node), []
+    for key, value in guest.conf.options if guest.conf else ():
+        if f"vm-{guest.vmid}-cloudinit" not in value or not is_volume(key):
+            continue
+        source, _, name = first_volume(value).partition(":")
+        target = storages.get(storage_map.target_of(source, storages))
+        if target is None or not is_local(target):
+            continue
+        image = f"{target.id}:{copied_name(name, guest.vmid, storages[source], target)}"
+        if not is_image_volume_id(image):
+            continue
+        if backend_of(target) is Backend.ZFS:
+            if pool and dataset_of(image, storages) in pool.datasets:
+                found.append(dataset_of(image, storages))
+        elif _has_volume(facts, node, image):
+            found.append(image)
+    return tuple(found)
+
+
+def is_image_volume_id(image: str) -> bool:
+    """Return whether *image* is the volume ID of a cloud-init image, and not a dataset or another volume."""
+    return _CLOUD_INIT_VOLUME.fullmatch(image) is not None
+
+
+def image_removal_argv(image: str) -> tuple[str, ...]:
+    """Return the command that removes one of the :func:`cloud_init_images`."""
+    return ("pvesm", "free", image) if is_image_volume_id(image) else ("zfs", "destroy", image)
 
 
 def old_image_obstacles(facts: ClusterFacts, guest: Guest, node: str) -> Iterator[Obstacle]:
@@ -112,8 +141,19 @@ def old_image_obstacles(facts: ClusterFacts, guest: Guest, node: str) -> Iterato
     for image in cloud_init_images(facts, guest, node, SAME_STORAGES):
         text = f"Remove the image, which every start creates again, on {node}"
         proof = volume_is_stale_copy(facts, node=node, volume=image)
-        remove = Deletion(node, join(("zfs", "destroy", image)), search_command(image), proof).step(text)
+        remove = Deletion(node, join(image_removal_argv(image)), search_command(image), proof).step(text)
         yield Obstacle(f"the old cloud-init image {image} on {node} blocks the migration", fix=(remove,))
+
+
+def volumes_are_absent(facts: ClusterFacts, *, node: str, volumes: Iterable[str]) -> Verdict:
+    """Check that none of these local volumes exists on *node*."""
+    for volume in volumes:
+        exists = _has_volume(facts, node, volume)
+        if exists is None:
+            return unmet(f"storage {volume.partition(':')[0]} could not be listed on {node}")
+        if exists:
+            return unmet(f"volume {volume} exists on {node}")
+    return MET
 
 
 def missing_base_volumes(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:

@@ -70,6 +70,12 @@ def pvesm(call: Call) -> str | None:
             return f"/var/lib/vz/dump/{volid.rpartition('/')[2]}"
         case ["list", storage, "--vmid", vmid]:
             return "".join(f"{volid} raw images\n" for volid in _volumes(call, storage, vmid))
+        case ["free", volid] if "-cloudinit" in volid and not volid.startswith("local-zfs:"):
+            storage, _, name = volid.partition(":")
+            contents = call.world.storage_contents[call.name]
+            (key,) = (key for key in contents if key[0] == storage)
+            contents[key] = tuple(other for other in contents[key] or () if other != name)
+            return ""
         case ["free", volid] if volid.endswith("-cloudinit"):
             call.world.pools.volumes[call.name].pop(f"{DATA}/{volid.partition(':')[2]}")
             return ""
