@@ -14,7 +14,7 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.quorum.departure import left_membership_at
 from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts
-from pvefleet.cluster.replicas.model import effective_target
+from pvefleet.cluster.replicas.model import effective_target, storages_by_id
 from pvefleet.evidence.last_write import LastWriteBounds, last_write_bounds
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Decision, NotMoved, Risk
@@ -180,7 +180,7 @@ def cluster_storages(facts: ClusterFacts) -> Mapping[str, Storage] | None:
     for node in facts.responding_nodes:
         found = node.replication.storages.value if node.replication else None
         if found is not None and main and node.name in main.viewers:
-            return {storage.id: storage for storage in found}
+            return storages_by_id(facts, found)
     return None
 
 

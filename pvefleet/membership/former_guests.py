@@ -24,7 +24,9 @@ from pvefleet.findings.joining import JOIN_OVERWRITES_DATA
 from pvefleet.findings.preflight import GUESTS_UNDER_SAME_NODE_NAME
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas.lost_disks import datasets_of_guest, guests_without_disks
+from pvefleet.guests.storages import volumes_of
 from pvefleet.membership.join_premise import InheritedGuests
+from pvefleet.storage.types import is_sharing_unknown
 
 DISK_SECTIONS = (GUEST_CONFIGS, REPLICATION)
 """The sections without which the disks of inherited guests are reported as not checked."""
@@ -72,9 +74,15 @@ def _check_disks(facts: ClusterFacts, node: str, vmid: int) -> FormerGuest:
     if conf is None or storages is None:
         return FormerGuest(vmid, Disks.NOT_CHECKED, "disks not checked: its configuration was not read")
     volumes = [volume for volume in local_disks(conf, storages) if not volume.key.startswith("unused")]
-    if not volumes:
+    maybe_local = [
+        f"{storage}:{name}"
+        for storage, name in volumes_of(conf)
+        if storage in storages and is_sharing_unknown(storages[storage])
+    ]
+    if not volumes and not maybe_local:
         return FormerGuest(vmid, Disks.FOUND, "no local disks")
     unchecked = [volume.name for volume in volumes if not (volume.replicable and owner and owner.disks is not None)]
+    unchecked += maybe_local
     if owner is not None and owner.disks is not None:
         datasets = (dataset_of(volume.name, storages) for volume in volumes if volume.replicable)
         if missing := [dataset for dataset in datasets if dataset not in owner.disks]:

@@ -10,7 +10,6 @@ from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.nodes.separated import separated_nodes
 from pvefleet.cluster.nodes.standing import cluster_conf, node_standing
 from pvefleet.cluster.quorum.expected_votes import online_nodes
-from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
@@ -36,6 +35,7 @@ from pvefleet.membership.join_checks import login_works
 from pvefleet.membership.preflight_records import Standing
 from pvefleet.membership.removal import is_node_quorate
 from pvefleet.membership.separated_guests import guest_confs, shutdown_steps
+from pvefleet.storage.types import is_local
 
 RESET_TASK = "reset"
 """Name of the detached task on the node that is reset."""
@@ -182,13 +182,13 @@ def is_last_node(facts: ClusterFacts, name: str) -> bool:
 
 
 def shared_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
-    """Return the node's enabled storages that the rest of the cluster also uses."""
+    """Return the node's enabled storages that the rest of the cluster may also use."""
     preflight_facts = facts.node(name).preflight
     storages = preflight_facts.storages.value if preflight_facts and preflight_facts.storages.value else ()
     return (
         ()
         if is_last_node(facts, name)
-        else tuple(storage.id for storage in storages if is_shared(storage) and not storage.disabled)
+        else tuple(storage.id for storage in storages if not is_local(storage) and not storage.disabled)
     )
 
 

@@ -7,7 +7,7 @@ options in storage.cfg are known. ``tests/storage/test_native_verdicts.py`` comp
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from parsers.storage_cfg import Storage
@@ -112,6 +112,13 @@ def is_sharing_unknown(storage: Storage) -> bool:
 def is_local(storage: Storage) -> bool:
     """Return whether a storage is known to have different content on each node."""
     return not is_shared(storage) and not is_sharing_unknown(storage)
+
+
+def with_reported_sharing(storage: Storage, sharing: Mapping[str, bool]) -> Storage:
+    """Return a third-party storage with the ``shared`` option that Proxmox VE has reported in *sharing*, if any."""
+    if storage.type in _TYPES or storage.id not in sharing:
+        return storage
+    return replace(storage, shared=sharing[storage.id])
 
 
 def uses_volume_chain(storage: Storage | None) -> bool:

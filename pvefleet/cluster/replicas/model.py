@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
@@ -16,7 +16,9 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replication import HeldSnapshot, JobsFile, NodeZone
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.storage.types import with_reported_sharing
 
 DEFAULT_SCHEDULE = "*/15"
 
@@ -154,7 +156,7 @@ def replication_view(facts: ClusterFacts) -> ReplicationView:
         guests=_guests(ordered, aliases),
         names={vmid: conf.get("name") or conf.get("hostname") or "" for vmid, conf in configs.items()},
         configs=configs,
-        storages=_storages(ordered),
+        storages=_storages(facts, ordered),
         owners={
             node.name: owner for node in facts.responding_nodes if (owner := _owner(node, members, aliases)) is not None
         },
@@ -207,11 +209,18 @@ def _configs(ordered: tuple[NodeFacts, ...]) -> Mapping[int, GuestConf]:
     return found
 
 
-def _storages(ordered: tuple[NodeFacts, ...]) -> Mapping[str, Storage] | None:
+def storages_by_id(facts: ClusterFacts, storages: Iterable[Storage]) -> Mapping[str, Storage]:
+    """Return *storages* by ID. If the facts hold ROOM, they also show whether a third-party storage is shared."""
+    rooms = filter(None, (node.get(ROOM) for node in facts.responding_nodes))
+    sharing = next((room.sharing for room in rooms if room.sharing), {})
+    return {storage.id: with_reported_sharing(storage, sharing) for storage in storages}
+
+
+def _storages(facts: ClusterFacts, ordered: tuple[NodeFacts, ...]) -> Mapping[str, Storage] | None:
     for node in ordered:
         storages = node.replication.storages.value if node.replication else None
         if storages is not None:
-            return {storage.id: storage for storage in storages}
+            return storages_by_id(facts, storages)
     return None
 
 

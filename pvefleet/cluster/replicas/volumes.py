@@ -9,6 +9,7 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
+from pvefleet.storage.types import is_local
 from pvefleet.storage.types import is_shared as is_shared
 
 _VOLUME_KEY = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs)")
@@ -23,7 +24,7 @@ FALSE_VALUES = frozenset({"0", "no", "off", "false"})
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """A guest volume that is not on shared storage.
+    """A guest volume on local storage, or a path on the host.
 
     Attributes:
         key: the option that refers to it: ``scsi0``, or ``scsi0 of SNAPSHOT``.
@@ -159,13 +160,13 @@ def volume_of(key: str, value: str, storages: Mapping[str, Storage]) -> Volume |
 
 
 def _replicated(key: str, value: str, storages: Mapping[str, Storage]) -> Volume | None:
-    """Return the volume that replication must copy or exclude; None for CD-ROMs and shared storage."""
+    """Return the volume that replication must copy or exclude; None for CD-ROMs and storage that may be shared."""
     name, options = first_volume(value), split_properties(value)[1]
     if name == "none" or options.get("media") == "cdrom" or ("cloudinit" in name and _CLOUD_INIT.search(name)):
         return None
     place = name.partition(":")[0]
     storage = storages.get(place)
-    if storage is not None and is_shared(storage):
+    if storage is not None and not is_local(storage):
         return None
     left_out = options.get("replicate", "1").lower() in FALSE_VALUES
     replicable = storage is not None and storage.type == REPLICABLE

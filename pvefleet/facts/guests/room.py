@@ -22,6 +22,7 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import exec_unless_stuck
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, read_once
+from pvefleet.facts.storage.plugin_sharing import PRINT_SHARING, read_sharing, without_sharing
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +63,11 @@ class DeviceMapping:
 
 @dataclass(frozen=True, slots=True)
 class CapacityFacts:
-    """A node's capacity for guests. If one storage hangs, the state of all storages is unknown."""
+    """A node's capacity for guests. If one storage hangs, the state of all storages is unknown.
+
+    Attributes:
+        sharing: whether Proxmox VE treats each storage as shared; empty unless the node has third-party plugins.
+    """
 
     machinery: Seen[HostResources]
     storages: Seen[tuple[StorageStatus, ...]]
@@ -70,6 +75,7 @@ class CapacityFacts:
     qemu: Seen[Qemu]
     files: Seen[LocalFiles]
     host_paths: Seen[Mapping[str, bool]]
+    sharing: Mapping[str, bool]
 
 
 # The ZFS ARC counts as used memory, but shrinks for guests down to its minimum. Open vSwitch bridges have their own
@@ -99,7 +105,9 @@ done
 
 # pvesm waits 10 s for each NFS server that does not answer. The timeout allows for two of them.
 STORAGE_SOURCES = (
-    Source("room-storages", exec_unless_stuck("pvesm-status", 25, "pvesm status"), 25, needs_pmxcfs=True),
+    Source(
+        "room-storages", PRINT_SHARING + exec_unless_stuck("pvesm-status", 25, "pvesm status"), 25, needs_pmxcfs=True
+    ),
 )
 SOURCES = (
     Source("room-machinery", _MACHINERY, 3, quick=True),
@@ -120,6 +128,7 @@ def parse_capacity(answers: Answers) -> CapacityFacts:
         qemu=parse_qemu(answers),
         files=answers.read(FILES.name, "the ISO images and snippets of local storages", read_files),
         host_paths=answers.read(HOST_PATHS.name, "the sources of lxc.mount.entry", read_host_paths),
+        sharing=answers.read("room-storages", "pvesm status", read_sharing).value or {},
     )
 
 
@@ -179,7 +188,7 @@ STORAGES = ParsedSection("storages", STORAGE_SOURCES, parse_capacity)
 
 def parse_storage_states(answers: Answers) -> Seen[tuple[StorageStatus, ...]]:
     """Return the rows of ``pvesm status``."""
-    return answers.read("room-storages", "pvesm status", pvesm_status.read)
+    return answers.read("room-storages", "pvesm status", lambda text: pvesm_status.read(without_sharing(text)))
 
 
 STORAGE_STATES = ParsedSection("storage-states", STORAGE_SOURCES, parse_storage_states, notes_only=True)

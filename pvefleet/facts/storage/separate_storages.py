@@ -10,6 +10,7 @@ import shlex
 
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Source, scaled_timeout
+from pvefleet.facts.storage.plugin_sharing import PRINT_SHARING
 
 UNRESPONSIVE = "unresponsive"
 """The status of a storage whose check did not finish."""
@@ -45,7 +46,7 @@ exec("pvesm", "status") or exit 127 if grep {{ $_ eq "" }} values %rows;
 print "Name Type Status Total Used Available %\n";
 print "$_ $ids->{{$_}}{{type}} ", $rows{{$_}} // "{UNRESPONSIVE} 0 0 0", " -\n" for sort keys %$ids;
 """
-_SHELL = f"exec perl -e {shlex.quote(_CHECK)} {scaled_timeout(_STORAGE_SECONDS)}"
+_SHELL = f"{PRINT_SHARING}exec perl -e {shlex.quote(_CHECK)} {scaled_timeout(_STORAGE_SECONDS)}"
 STATUS_COMMAND = shlex.join(("timeout", "-s", "KILL", "25", "perl", "-e", _CHECK, str(_STORAGE_SECONDS)))
 """The same check for use outside a poll."""
 

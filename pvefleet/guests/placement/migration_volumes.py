@@ -23,7 +23,7 @@ from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.placement.target_node import TargetNode
 from pvefleet.guests.replicas.state import bytes_of
 from pvefleet.storage.operations import can_export, can_migrate_from, migration_keeps_snapshots, why_not_importable
-from pvefleet.storage.types import is_shared
+from pvefleet.storage.types import is_local
 
 _DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")
 _BASE = re.compile(r":(?:[0-9]+/)?((?:base|basevol)-[0-9]+-[^/]+)/")
@@ -128,7 +128,7 @@ def copied_volumes(guest: MigratingGuest, storages: Mapping[str, Storage]) -> It
     for volume in _volumes(guest.conf):
         storage_id, _, own_name = volume.name.partition(":")
         storage = storages.get(storage_id)
-        if storage is None or is_shared(storage) or own_name.startswith("iso/") or _NEW_VOLUME.fullmatch(own_name):
+        if storage is None or not is_local(storage) or own_name.startswith("iso/") or _NEW_VOLUME.fullmatch(own_name):
             continue
         is_replicated = storage.type == REPLICABLE and bool(guest.job) and volume.replicated and not volume.is_cdrom
         is_sent = is_replicated or (storage.type == REPLICABLE and not _is_mirrored(guest, volume))
@@ -148,7 +148,7 @@ def fully_copied_disks(conf: GuestConf, storages: Mapping[str, Storage]) -> Iter
     for key, value in conf.options:
         first, properties = split_properties(value)
         storage = storages.get(first.partition(":")[0])
-        if not _is_drive(key) or storage is None or is_shared(storage) or storage.type == REPLICABLE:
+        if not _is_drive(key) or storage is None or not is_local(storage) or storage.type == REPLICABLE:
             continue
         if properties.get("media") != "cdrom":
             yield storage.id, bytes_of(properties.get("size", "")) or 0
@@ -218,7 +218,7 @@ def _obstacle(
         verb = "is on" if target_id == storage_id else "would move to"
         why = f"{key} {verb} storage {target_id}, which is not active on {target.name}"
         return Obstacle(why, Need.STORAGE, (target_id,))
-    if is_shared(storage):
+    if not is_local(storage):
         return None
     if volume.is_cdrom and not _CLOUD_INIT.search(name):
         return volume.obstacle(f"{key} holds an ISO image on local storage, which blocks migration{eject}", Need.MEDIUM)

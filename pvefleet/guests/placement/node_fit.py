@@ -233,6 +233,8 @@ def _node_reasons(guest: Needs, node: TargetNode) -> _Reasons:
         yield Doubt(node.name, "pvesm status")
     elif node.storages is not None and (inactive := guest.storages - node.storages):
         yield Obstacle(f"storage {_names(inactive)} is not active on {node.name}", Need.STORAGE, (*sorted(inactive),))
+    for storage in sorted(guest.storages & node.unknown_sharing):
+        yield Doubt(node.name, f"the shared flag of third-party storage {storage}")
     if node.machinery is None:
         yield Doubt(node.name, _HARDWARE)
         return

@@ -11,7 +11,7 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.replicas.volumes import first_volume
 from pvefleet.core.errors import UsageError
 from pvefleet.guests.needs import Needs
-from pvefleet.storage.types import is_shared
+from pvefleet.storage.types import is_local
 
 _ID = r"[A-Za-z][A-Za-z0-9._-]*[A-Za-z0-9]"
 _ENTRY = re.compile(rf"(?:({_ID}):)?({_ID})")
@@ -43,7 +43,7 @@ class StorageMap:
 
     def target_of(self, name: str, storages: Mapping[str, Storage]) -> str:
         """Return the storage that receives the volumes of the storage *name*. Volumes on shared storage stay there."""
-        if not self.pairs or name not in storages or is_shared(storages[name]):
+        if not self.pairs or name not in storages or not is_local(storages[name]):
             return name
         targets = dict(self.pairs)
         return targets.get(name, targets.get("", name))

@@ -16,6 +16,7 @@ from pvefleet.facts.guests.room import DeviceMapping, HostResources
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Fit
+from pvefleet.storage.types import is_sharing_unknown
 
 _MIN_RESERVE = 2**30
 _RESERVE = 0.05
@@ -41,6 +42,7 @@ class TargetNode:
         replicas: the guests that have a replication job to the node.
         cluster_jobs: the IDs of the replication jobs to all nodes.
         storage_problem: why the node cannot store a run, and so should receive no guest; empty if none is known.
+        unknown_sharing: the third-party storages that may be shared or local.
         fits: the answers that :func:`pvefleet.guests.placement.node_fit.can_start` has given for the node.
     """
 
@@ -60,6 +62,7 @@ class TargetNode:
     replicas: frozenset[int] = frozenset()
     cluster_jobs: frozenset[str] | None = None
     storage_problem: str = ""
+    unknown_sharing: frozenset[str] = frozenset()
     fits: dict[tuple[object, ...], Fit] = field(init=False, default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -146,8 +149,13 @@ def target_node(facts: ClusterFacts, name: str) -> TargetNode:
 
 @cached_per_facts
 def _read(facts: ClusterFacts, name: str) -> TargetNode:
-    if facts.is_config_only:
-        return _as_configured(facts, name)
+    node = _as_configured(facts, name) if facts.is_config_only else _as_polled(facts, name)
+    storages = replication_view(facts).storages or {}
+    node.unknown_sharing = frozenset(storage.id for storage in storages.values() if is_sharing_unknown(storage))
+    return node
+
+
+def _as_polled(facts: ClusterFacts, name: str) -> TargetNode:
     node = facts.responding_node(name)
     if node is None or node.room is None:
         return TargetNode(name, pool_of(facts, name), None, None)

@@ -1,0 +1,34 @@
+"""Which storages Proxmox VE treats as shared. A third-party plugin can declare that in its code, without an option.
+
+The answer precedes the table of ``pvesm status`` in the same source, so it is read only by polls that start Perl
+anyway, and only on a node that has third-party plugins. Without an answer, the sharing remains unknown.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+
+_PLUGINS = "/usr/share/perl5/PVE/Storage/Custom"
+_PROGRAM = r"""
+PVE::Cluster::cfs_update();
+my $ids = PVE::Storage::config()->{ids};
+print "\@shared $_ ", $ids->{$_}{shared} ? 1 : 0, "\n" for sort keys %$ids;
+"""
+_LINE = re.compile(r"^@shared (\S+) ([01])\n", re.MULTILINE)
+
+PRINT_SHARING = f"""\
+[ ! -d {_PLUGINS} ] || timeout 4 perl -MPVE::Storage -e {shlex.quote(_PROGRAM)} 2>/dev/null | grep '^@shared '
+"""
+"""Shell text that prints the answer. It activates no storage, so a dead storage does not delay it."""
+
+
+def read_sharing(text: str) -> Mapping[str, bool]:
+    """Return whether each storage in the output of :data:`PRINT_SHARING` is shared."""
+    return {storage: flag == "1" for storage, flag in _LINE.findall(text)}
+
+
+def without_sharing(text: str) -> str:
+    """Return *text* without the output of :data:`PRINT_SHARING`."""
+    return _LINE.sub("", text)
