@@ -40,6 +40,11 @@ _CLOUD_INIT = re.compile(r"[^:]+:(?:[0-9]+/)?vm-[0-9]+-cloudinit")
 _BRIDGE = re.compile(r"\bbridge=([^,]+)")
 _CUSTOM_CPU = re.compile(r"(?:^|,)(?:cputype=)?(custom-[^,]+)")
 _EMULATED = frozenset({"spice", "socket"})
+_KERNEL_DEVICES = frozenset(
+    f"/dev/{name}"
+    for name in ("net/tun", "fuse", "ppp", "loop-control", "kmsg", "null", "zero", "full", "random", "urandom")
+)
+"""Devices that the kernel provides on every node, whatever its hardware. A container needs only the path to exist."""
 _MAPPINGS = {"hostpci": "pci", "usb": "usb", "virtiofs": "directory"}
 """The options that can name a resource mapping, with the kind of mapping."""
 
@@ -305,8 +310,14 @@ def _why_node_bound(volume: Volume) -> str:
 def _device(key: str, value: str) -> Iterator[str]:
     if key == "vmstate":
         yield "the VM is hibernated, and its RAM state is stored on its current node"
-    elif split_properties(value)[0].removeprefix("host=").lower() not in _EMULATED:
+    elif not _is_on_every_node(key, value):
         yield f"{key} is a passed-through host device"
+
+
+def _is_on_every_node(key: str, device: str) -> bool:
+    if key.startswith("dev"):
+        return any(item.removeprefix("path=") in _KERNEL_DEVICES for item in device.split(","))
+    return split_properties(device)[0].removeprefix("host=").lower() in _EMULATED
 
 
 def _ram_states(conf: GuestConf, storages: Mapping[str, Storage]) -> Iterator[tuple[str, str]]:

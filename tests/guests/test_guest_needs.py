@@ -147,6 +147,9 @@ def test_unreplicable_disks_and_unshared_host_paths_bind_a_guest_to_its_node(lin
         ("serial1: /dev/ttyS0", True),
         ("usb1: SPICE,usb3=1", False),
         ("dev0: /dev/ttyUSB0", True),
+        ("dev0: /dev/net/tun", False),
+        ("dev1: mode=0666,path=/dev/fuse", False),
+        ("dev0: /dev/dri/renderD128,gid=104", True),
         ("vmstate: local-zfs:vm-100-state-suspend", True),
     ],
 )

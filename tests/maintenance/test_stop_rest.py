@@ -80,7 +80,7 @@ def test_stop_rest_gives_a_slow_vm_its_down_timeout_and_does_not_kill_it(
 
 def test_stop_rest_does_not_put_a_slow_ha_container_into_the_error_state(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, managed=False, seconds=0)
-    stage.world.ct(107, "pve02", "rootfs: nas:107/vm-107-disk-0.raw,size=4G\ndev0: /dev/fuse\n", status="running")
+    stage.world.ct(107, "pve02", "rootfs: nas:107/vm-107-disk-0.raw,size=4G\ndev0: /dev/ttyS0\n", status="running")
     stage.world.add("ct:107", "pve02")
     stage.world.shutdown_seconds[107] = 120
 
