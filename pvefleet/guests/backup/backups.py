@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
+from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.volumes import first_volume, is_volume
@@ -16,6 +17,7 @@ from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupAttempt, BackupJob
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.guests.backup.restore_points import ListingGap, RestorePoints, cluster_nodes, restore_points
 from pvefleet.guests.inventory import Guest, guest_inventory
 
@@ -54,11 +56,13 @@ class Coverage:
         active: the jobs that back up the guest.
         inactive: the jobs that are disabled, or restricted to another node.
         certain: false if the jobs, or the pools that they select, could not be read.
+        problems: for each other job, why its storage cannot receive the guest's backup.
     """
 
     active: tuple[BackupJob, ...]
     inactive: tuple[BackupJob, ...]
     certain: bool
+    problems: tuple[str, ...] = ()
 
     @property
     def is_uncovered(self) -> bool:
@@ -122,7 +126,8 @@ def oldest_listing_time(facts: ClusterFacts) -> int | None:
 def job_coverage(facts: ClusterFacts) -> Mapping[int, Coverage]:
     """Return the jobs of each guest by VMID.
 
-    Unlike Proxmox VE's list of guests without a backup job, this does not count a disabled job.
+    Unlike Proxmox VE's list of guests without a backup job, this counts neither a disabled job nor, if storage.cfg was
+    read, a job whose storage cannot receive the guest's backup.
     """
     members, guests = membership(facts), guest_inventory(facts).guests
     if members.peers:
@@ -149,15 +154,49 @@ def _coverage(facts: ClusterFacts, readers: Sequence[NodeFacts], guests: Sequenc
             by_member.setdefault(member, []).append(job)
     for_all = [job for job in jobs or () if job.all_guests and not job.pool and not job.vmids]
     cluster_names = {node.name: node.pve_name for node in facts.nodes}
+    storages = _storages(readers)
 
     def coverage_of(guest: Guest) -> Coverage:
         selecting = [*by_member.get(guest.vmid, ()), *by_member.get(guest.pool or "", ())]
         selecting += (job for job in for_all if guest.vmid not in job.excluded)
         owner = cluster_names.get(guest.node, guest.node)
-        active = tuple(job for job in selecting if job.enabled and job.node in ("", owner))
-        return Coverage(active, tuple(job for job in selecting if job not in active), certain)
+        scheduled = {job: _storage_problem(job, owner, storages) for job in selecting if _runs_on(job, owner)}
+        return Coverage(
+            active=tuple(job for job, problem in scheduled.items() if not problem),
+            inactive=tuple(job for job in selecting if job not in scheduled),
+            certain=certain,
+            problems=tuple(filter(None, scheduled.values())),
+        )
 
     return {guest.vmid: coverage_of(guest) for guest in guests}
+
+
+def _runs_on(job: BackupJob, node: str) -> bool:
+    return job.enabled and job.node in ("", node)
+
+
+def _storages(readers: Sequence[NodeFacts]) -> Mapping[str, Storage]:
+    """Return the storages according to the first of *readers* that has read storage.cfg; empty if none has."""
+    for node in readers:
+        replication = node.get(REPLICATION) or node.get(REPLICATION_CONFIG)
+        if replication and replication.storages.value is not None:
+            return {storage.id: storage for storage in replication.storages.value}
+    return {}
+
+
+def _storage_problem(job: BackupJob, node: str, storages: Mapping[str, Storage]) -> str:
+    """Return why vzdump on *node* rejects the job's storage, or an empty string.
+
+    A hook script may add or enable a storage only while the job runs, so a missing or disabled one is no proof.
+    """
+    storage = storages.get(job.storage)
+    if storage is None:
+        return ""
+    if storage.nodes and node not in storage.nodes:
+        return f"job {job.id} writes to storage {storage.id}, which is not available on {node}"
+    if storage.content and "backup" not in storage.content:
+        return f"job {job.id} writes to storage {storage.id}, which does not allow backups"
+    return ""
 
 
 def failed_backups(facts: ClusterFacts, now: float) -> dict[int, tuple[str, BackupAttempt]]:
