@@ -97,3 +97,23 @@ RULE_SUSPENDED = Kind(
     pvefleet_step("restore the rule", "pvefleet node.undrain {node}", condition="When the maintenance is over"),
     acceptable=True,
 )
+
+STORAGE_GOES_DOWN = Kind(
+    "DRN-W-0011",
+    "the change takes down the server of a storage that running guests use",
+    "A node or guest of this cluster provides the storage. While that server is down, the disk I/O of every guest on "
+    "the storage hangs or fails, on all nodes. Migrating those guests does not help.",
+    manual_step("Move the disks of these guests to another storage, or shut the guests down first"),
+    pvefleet_step("Plan their shutdown", "pvefleet guest.shutdown {guests} --plan"),
+    acceptable=True,
+)
+
+STORAGE_REPLICAS_NOT_CHECKED = Kind(
+    "DRN-W-0012",
+    "a rolling reboot cannot wait for a replicated storage",
+    "The nodes replicate the storage with DRBD or GlusterFS, whose state pvefleet does not read. If a node is rebooted "
+    "before the previous node has resynchronized, the only current replica can go down, and guest I/O hangs or fails.",
+    remark("Check the replicas before each reboot, with drbdadm status or gluster volume heal VOLUME info"),
+    pvefleet_step("Reboot one node at a time", "pvefleet node.reboot {node} --plan"),
+    acceptable=True,
+)

@@ -64,3 +64,12 @@ SITES_SHARE_BACKUP_STORAGE = Kind(
     manual_step("Let job {subject} write to a storage with its own directory or namespace"),
     native_step("List the backup jobs on {node}", "pvesh get /cluster/backup", node="{node}"),
 )
+
+STORAGE_LOST_WITH_NODE = Kind(
+    "DRL-W-0008",
+    "guests on other nodes would lose their storage with the node",
+    "The node, or a guest that depends on the node, provides a shared storage. If the node fails, the disk I/O of "
+    "every guest on that storage hangs or fails, and HA cannot help.",
+    manual_step("Move the disks to a storage that depends on no single node, or back the guests up elsewhere"),
+    pvefleet_step("Then repeat the drill", "pvefleet runbook.drill --lost {node}"),
+)

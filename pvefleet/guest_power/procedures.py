@@ -33,7 +33,7 @@ from pvefleet.findings.catalogue import kinds_in
 from pvefleet.findings.guest_power import GUESTS_NOT_APPLICABLE
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
-from pvefleet.guest_power import checks, other_site, steps
+from pvefleet.guest_power import checks, other_site, provider_checks, steps
 from pvefleet.guest_power.impact import impact_lines, labels
 from pvefleet.guest_power.obstacles import Assessment, assess, obstacle_findings
 from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
@@ -107,6 +107,8 @@ class ChangePower(Procedure[Premise]):
                 yield GUESTS_NOT_APPLICABLE.finding(cluster, message, guests=selector_for(vmids))
         yield from obstacle_findings(facts, assessment.blocked, self.action)
         yield from unlisted_storage_findings(facts, selection.guests)
+        pending = assess(facts, selection.guests, self.action, self.accepted) if self.accepted else assessment
+        yield from provider_checks.outage_findings(facts, {guest.vmid for guest in pending.pending}, self.action)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         selection = self.select(facts)
@@ -161,7 +163,8 @@ class ChangePower(Procedure[Premise]):
         return steps.power_lanes(premise, self.action, self.timeout)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
-        return (*self.notes, *impact_lines(facts, premise, self.action))
+        stalled = provider_checks.outage_impact(facts, {guest.vmid for guest in premise.guests}, self.action)
+        return (*self.notes, *impact_lines(facts, premise, self.action), *stalled)
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Name the task that holds a guest's lock file, if a command has timed out waiting for that file."""
@@ -224,7 +227,7 @@ class _PowerOff(ChangePower):
 
     @property
     def reads(self) -> Reads:  # type: ignore[override]
-        reads = _READS if self.action is Action.STOP else ChangePower.reads
+        reads = (_READS if self.action is Action.STOP else ChangePower.reads) | {REPLICATION_CONFIG}
         return reads | hold.READS if self.hold_for else reads
 
     @property

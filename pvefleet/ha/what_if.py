@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
-from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, ha_model_for_forecast
 from pvefleet.cluster.ha_placement.rule_conflicts import abbreviate_names
-from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
-from pvefleet.cluster.quorum.state import quorum_row
-from pvefleet.cluster.quorum.votes import has_configured_quorum
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields, live_state_finding
 from pvefleet.cluster.unread_sources import require_read
@@ -22,9 +19,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY, REMAINING_NODES_LOSE_QUORUM
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
+from pvefleet.guests.provider_findings import explain_lost_quorum, lost_storage_findings
+from pvefleet.guests.providers import Outage, keeps_quorum, outage_of
 from pvefleet.ha import estimate
 from pvefleet.ha.estimate import Estimate, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
@@ -85,12 +84,13 @@ def simulate_scenario(
         rule, simulated = describe_rule(settings), with_rules(facts, current, {scenario.rule: settings})
         findings += conflict_findings(current, simulated, scenario.rule)
     estimated = estimate.estimate_placement(facts, simulated, lost=lost, drained=drained)
-    quorate = keeps_quorum(facts, lost)
+    outage = outage_of(facts, nodes=lost)
+    quorate = keeps_quorum(facts, lost, has_qdevice=outage.qdevice is None)
     running = (guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
     left = [guest for guest in running if sid_of(guest) not in estimated.outcomes]
     moves = manual_moves(facts, left, lost, drained, forecast_failover) if forecast_failover else {}
     fates = tuple(_guest_outcomes(facts, simulated, estimated, moves, lost=lost, drained=drained, quorate=quorate))
-    guests = tuple(fate for fate, _ in fates)
+    guests = tuple(_with_lost_storages(facts, [fate for fate, _ in fates], outage))
     if facts.is_config_only:
         findings.append(live_state_finding(facts))
     else:
@@ -98,7 +98,8 @@ def simulate_scenario(
     findings += host_tuning_findings(facts, {row.vmid: row.target or "" for row in guests if row.target != row.source})
     # A saved configuration does not show which guests are running on a node.
     nodes = () if facts.is_config_only else tuple(_node_outcomes(facts, simulated, guests, lost | drained))
-    findings += _findings(facts, guests, nodes, sorted(lost), quorate=quorate)
+    findings += _findings(facts, guests, nodes, sorted(lost), outage, quorate=quorate)
+    findings += lost_storage_findings(facts, outage, lost)
     blocked = [guest for guest in left if (move := moves.get(guest.vmid)) and move.obstacles and not move.doubts]
     findings += blocked_move_findings(blocked, lost)
     return WhatIfReport(
@@ -111,18 +112,6 @@ def simulate_scenario(
         guests=guests,
         nodes=nodes,
     )
-
-
-def keeps_quorum(facts: ClusterFacts, lost: frozenset[str]) -> bool:
-    """Return whether the remaining nodes would be quorate without *lost*. True if the votes are unknown."""
-    if facts.is_config_only and (record := newest_corosync_conf(facts)):
-        return has_configured_quorum(record.conf, lost)
-    members = membership(facts)
-    row = quorum_row(facts, members)
-    if row.total is None or row.needed is None or not members.main:
-        return True
-    lost_votes = sum(peer.votes for peer in members.peers if peer.name in lost and peer.nodeid in members.main.members)
-    return row.total - lost_votes >= row.needed
 
 
 def _guest_outcomes(
@@ -163,6 +152,25 @@ def _guest_outcomes(
             unknown=tuple(doubt.why for doubt in doubts),
         )
         yield row, doubts
+
+
+def _with_lost_storages(facts: ClusterFacts, rows: Sequence[GuestForecast], outage: Outage) -> Iterator[GuestForecast]:
+    """Yield *rows*, corrected for the guests that have a disk on a storage whose provider goes down."""
+    recovered = {row.vmid for row in rows if row.fate is OutcomeKind.RECOVERED and row.runs}
+    for row in rows:
+        storages = outage.storages_of(guests_by_vmid(facts)[row.vmid])
+        if not storages or row.fate is OutcomeKind.STUCK:
+            yield row
+            continue
+        providers = (outage.storages[name] for name in storages)
+        is_lost = any(provider.is_certain and provider.vmid not in recovered for provider in providers)
+        reason = "; ".join(map(outage.describe, storages))
+        if row.fate is OutcomeKind.RECOVERED and row.runs and is_lost:
+            yield replace(row, fate=OutcomeKind.STUCK, target=None, runs=False, why=reason)
+        elif row.fate in (OutcomeKind.STAYS, OutcomeKind.LEFT):
+            yield replace(row, why=reason)
+        else:
+            yield replace(row, unknown=(reason, *row.unknown))
 
 
 def _non_ha_outcome(guest: Guest, move: ManualMove | None, *, is_lost: bool) -> PredictedOutcome:
@@ -206,6 +214,7 @@ def _findings(
     guests: Sequence[GuestForecast],
     nodes: Sequence[NodeForecast],
     lost: Sequence[str],
+    outage: Outage,
     *,
     quorate: bool,
 ) -> Iterator[Finding]:
@@ -213,7 +222,8 @@ def _findings(
     if not quorate:
         names = ", ".join(lost)
         message = f"without {names}, the remaining nodes would lose quorum" if lost else "the cluster is not quorate"
-        yield REMAINING_NODES_LOSE_QUORUM.finding(subject, message, fix=missing_votes_fix(facts, *lost))
+        evidence, fix = explain_lost_quorum(facts, outage, lost)
+        yield REMAINING_NODES_LOSE_QUORUM.finding(subject, message, evidence, fix=fix)
         return
     stuck = [guest for guest in guests if guest.fate is OutcomeKind.STUCK]
     if stuck:

@@ -25,7 +25,7 @@ def print_what_if(report: WhatIfReport, console: Console) -> None:
     print_heading(report, lines, console)
     console.print()
     wide = console.width >= _ALL_COLUMNS
-    shown = [guest for guest in report.guests if wide or guest.fate is not OutcomeKind.STAYS]
+    shown = [guest for guest in report.guests if wide or guest.fate is not OutcomeKind.STAYS or guest.why]
     _print_guests(shown, console)
     if others := len(report.guests) - len(shown):
         console.print(Text(f"{count(others, 'other HA resource')} would not move.", "unseen"))
@@ -54,7 +54,7 @@ def _outcome_cell(guest: GuestForecast) -> Cell:
         )
         return f"{label}: {guest.why}" if guest.why else label, "warn" if guest.why else "unseen"
     if guest.fate is OutcomeKind.STAYS:
-        return "not moved", "unseen"
+        return (f"not moved: {guest.why}", "warn") if guest.why else ("not moved", "unseen")
     if guest.unknown:
         return f"unknown: {guest.unknown[0]}", "warn"
     if not guest.runs:

@@ -27,6 +27,7 @@ from pvefleet.maintenance.drain_plan import (
     drain_impact,
     plan_drain,
     plan_rows,
+    stalled_guests,
 )
 from pvefleet.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.maintenance.options import DrainOptions
@@ -88,9 +89,11 @@ class Drain(Procedure[DrainPlan]):
             before = (node_steps.eject_step(media[migration.vmid], node),) if migration.vmid in media else ()
             yield replace(lane, steps=(*before, *lane.steps))
 
-    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the downtime of the node's guests."""
-        return drain_impact((premise,), until="node.undrain")
+        return drain_impact(
+            (premise,), until="node.undrain", stalled=stalled_guests(facts, (premise,), powers_off=False)
+        )
 
     def run_details(self, outcome: Outcome[DrainPlan]) -> Details:
         return Details(guests=tuple(map(migration_row, outcome.premise.migrations)) if outcome.done else ())

@@ -18,9 +18,10 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.transfer_watch import STALL_SECONDS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE, HA_NOT_PROCESSING_COMMANDS
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.placement.prerequisites import migration_doubts
 from pvefleet.guests.placement.transfer_fit import transfer_findings
+from pvefleet.guests.provider_findings import planned_storage_impact
 from pvefleet.guests.startup import shutdown_timeout
 from pvefleet.guests.steps.downtime import CopyEstimate, impact_line, migration_impact
 from pvefleet.guests.steps.gates import format_vmids, guest_owners, has_quorum
@@ -29,6 +30,7 @@ from pvefleet.guests.steps.pending_imports import stale_import_findings
 from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.suspended_rules import SuspendedRule
+from pvefleet.maintenance import provider_checks
 from pvefleet.maintenance.checks import crm_stays_idle
 from pvefleet.maintenance.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, guest_verdicts
 from pvefleet.maintenance.options import DrainOptions
@@ -152,16 +154,34 @@ def plan_rows(facts: ClusterFacts, nodes: Iterable[str], options: DrainOptions) 
     return tuple(rows)
 
 
-def drain_impact(drains: Sequence[DrainPlan], *, until: str, and_back: bool = False) -> tuple[str, ...]:
-    """Return the downtime that *drains* cause. Guests that are shut down stay off *until* an event."""
-    promises = (promise for drain in drains for promise in drain.promises)
+def drain_impact(
+    drains: Sequence[DrainPlan], *, until: str, and_back: bool = False, stalled: Sequence[Guest] = ()
+) -> tuple[str, ...]:
+    """Return the downtime that *drains* cause. Guests that are shut down stay off *until* an event.
+
+    *stalled* is the result of :func:`stalled_guests`.
+    """
+    vmids = {guest.vmid for guest in stalled}
+    promises = (
+        promise for drain in drains for promise in drain.promises if promise.type == "lxc" or promise.vmid not in vmids
+    )
     stops = (guest for drain in drains for guest in drain.stops)
     copies = {move.vmid: move.estimate for drain in drains for move in drain.migrations}
     copies.update(estimate for drain in drains for estimate in drain.ha_estimates)
     lines = (*migration_impact(promises, copies, and_back=and_back), *impact_line(f"shut down until {until}", stops))
+    lines = (*planned_storage_impact(stalled), *lines)
     if rules := list(dict.fromkeys(rule.label for drain in drains for rule in drain.suspended)):
         lines += (f"suspended until {until}: {listed(rules)}",)
     return lines or ("no running guest is affected",)
+
+
+def stalled_guests(facts: ClusterFacts, drains: Sequence[DrainPlan], *, powers_off: bool) -> list[Guest]:
+    """Return the running guests whose storage goes down during *drains*. With *powers_off*, the nodes go down too."""
+    stalled = []
+    for drain in drains:
+        stopped = {guest.vmid for guest in drain.stops}
+        stalled += provider_checks.drain_outage(facts, drain.node, stopped, powers_off=powers_off)[1]
+    return stalled
 
 
 def can_be_drained(
@@ -192,13 +212,20 @@ def drain_findings(facts: ClusterFacts, node: str, options: DrainOptions) -> Ite
 
 
 def findings_in_turn(
-    facts: ClusterFacts, nodes: Sequence[str], options: DrainOptions, command: Sequence[str], idle: Collection[str] = ()
+    facts: ClusterFacts,
+    nodes: Sequence[str],
+    options: DrainOptions,
+    command: Sequence[str],
+    idle: Collection[str] = (),
+    *,
+    powers_off: bool = False,
 ) -> Iterator[Finding]:
     """Yield the findings that block emptying *nodes* one after another.
 
     Args:
         command: the task and its arguments, without the options of *options*, for fixes that repeat it.
         idle: nodes that are expected to be skipped, so that their guests may be unable to leave.
+        powers_off: each node is rebooted or powered off once it is empty.
     """
     orders = crm_accepts_commands(facts)
     if not orders.met:
@@ -208,6 +235,7 @@ def findings_in_turn(
         moves = (*verdicts.migrations, *verdicts.by_ha)
         yield from migration_doubts(facts, {move.vmid: move.target for move in moves})
         yield from verdicts.unknown_findings(node)
+        yield from provider_checks.outage_findings(facts, node, verdicts, powers_off=powers_off)
         pairs.update((node, move.target) for move in moves)
     yield from transfer_findings(facts, pairs)
     # HA chooses the targets of its guests, so every node counts.

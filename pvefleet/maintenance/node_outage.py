@@ -51,7 +51,7 @@ def findings(
         command: the task and its arguments, without the options of *options*, for fixes that repeat it.
         idle: nodes that are expected to be skipped, so that their guests may be unable to leave.
     """
-    yield from dict.fromkeys(findings_in_turn(facts, nodes, options, command, idle))
+    yield from dict.fromkeys(findings_in_turn(facts, nodes, options, command, idle, powers_off=True))
     if is_two_node_without_qdevice(facts):
         subject = facts.cluster or "cluster"
         message = "while one of the two nodes is down, the other node is not quorate"

@@ -41,6 +41,7 @@ from pvefleet.maintenance import (
     checks,
     node_outage,
     node_steps,
+    provider_checks,
     stop_steps,
     update_need,
     update_packages,
@@ -54,6 +55,7 @@ from pvefleet.maintenance.drain_plan import (
     drain_impact,
     plan_drain,
     plan_rows,
+    stalled_guests,
     verdicts_in_turn,
 )
 from pvefleet.maintenance.guest_verdicts import GuestVerdicts
@@ -150,6 +152,7 @@ class Reboot(Procedure[Premise]):
         idle = self._idle_nodes(facts)
         yield from node_outage.findings(facts, order, self.drain_options, here="", command=command, idle=idle)
         yield from ceph_steps.recovery_findings(facts, order)
+        yield from provider_checks.replica_findings(facts, order)
         yield from boot_gate.findings(facts, [node for node in order if node not in idle])
         for node in (name for name in order if self._runs_on(facts, name)):
             yield RESUME_FROM_ANOTHER_HOST.finding(
@@ -190,7 +193,8 @@ class Reboot(Procedure[Premise]):
         until = f"{node} has {'been updated and ' if self.update else ''}rebooted"
         idle = self._idle_nodes(facts)
         drains = [turn.emptied for turn in premise.turns if turn.emptied.node not in idle]
-        lines = drain_impact(drains, until=until, and_back=True) if drains else ()
+        stalled = stalled_guests(facts, drains, powers_off=True)
+        lines = drain_impact(drains, until=until, and_back=True, stalled=stalled) if drains else ()
         if not idle:
             return lines
         if not self.update:

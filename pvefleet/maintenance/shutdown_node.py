@@ -25,7 +25,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.guests.steps import guest_state
 from pvefleet.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps
-from pvefleet.maintenance.drain_plan import PLAN_READS, DrainPlan, drain_impact, plan_drain, plan_rows
+from pvefleet.maintenance.drain_plan import PLAN_READS, DrainPlan, drain_impact, plan_drain, plan_rows, stalled_guests
 from pvefleet.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.maintenance.options import DrainOptions
 
@@ -94,9 +94,11 @@ class Shutdown(Procedure[DrainPlan]):
         verify = guest_state.verification_step(running, id=f"verify/{self.node}")
         yield Lane((*emptying, noout, self._off(premise), *verify))
 
-    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the downtime of the node's guests."""
-        return drain_impact((premise,), until="node.undrain")
+        return drain_impact(
+            (premise,), until="node.undrain", stalled=stalled_guests(facts, (premise,), powers_off=True)
+        )
 
     def _off(self, premise: DrainPlan) -> Step:
         return Step(

@@ -36,7 +36,10 @@ from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
 from pvefleet.findings.removal import LEAVING_NODE_HAS_GUESTS
+from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.guests.provider_findings import planned_storage_findings, running_dependents
+from pvefleet.guests.providers import outage_of
 from pvefleet.guests.replicas import last_copy
 from pvefleet.guests.steps import guest_state
 from pvefleet.maintenance.checks import ha_guests_have_left
@@ -132,6 +135,9 @@ class RemoveNode(Procedure[RemovePremise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers of the removal, and the settings that refer to the nodes."""
         found = remove_findings.removal_findings(facts, self.nodes, dead=self.dead, provable=self.provable)
+        if not self.dead:
+            outage = outage_of(facts, nodes=self.nodes, moved=guests_by_vmid(facts))
+            yield from planned_storage_findings(outage, running_dependents(facts, outage))
         if not self._needs_drain(facts):
             yield from found
             return

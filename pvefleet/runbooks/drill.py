@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 
-from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
@@ -28,6 +28,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover.decide import FailoverOptions, cluster_storages, cluster_time, decide_failover
 from pvefleet.failover.decision import NotMoved, Relocated
@@ -45,24 +46,26 @@ from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
 from pvefleet.guests.placement.node_fit import can_recover
+from pvefleet.guests.provider_findings import explain_lost_quorum, lost_storage_findings
+from pvefleet.guests.providers import current_providers, keeps_quorum, outage_of
 from pvefleet.guests.replicas.state import replica_of
 from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.manual_moves import undecided_targets
 from pvefleet.ha.rule_request import sid_of
-from pvefleet.ha.what_if import keeps_quorum
 from pvefleet.ha.what_if_report import GuestForecast
 from pvefleet.recovery.guest_restore.decide import starts_by_default
 from pvefleet.runbooks.drill_config import configured_recoveries
 from pvefleet.runbooks.drill_fixes import BACKUP_TOO_OLD, START_TOO_LATE, replication_fix
 from pvefleet.runbooks.drill_obstacles import restore_obstacles
+from pvefleet.runbooks.drill_providers import StorageLoss, drill_with_providers
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, RestoreTest
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.values import nodes_with_unread_pools, pool_failures
 
 DRILL_SECTIONS = (
     *(GUESTS, GUEST_CONFIGS, REPLICATION, HA),
-    *(ZFS, ROOM, BACKUPS, RESTORE_TESTS),
+    *(ZFS, ROOM, BACKUPS, RESTORE_TESTS, TRANSFER_NETWORKS),
 )
 
 _HA_SECONDS, _HA_SECONDS_CRM_LOST = 141, 187
@@ -105,13 +108,17 @@ def predict_recovery(
     tests = {guest.vmid: last_conclusive_test(facts, guest) for guest in guests}
     rows: list[GuestDrill] = []
     doubts: dict[int, Sequence[Doubt]] = {}
-    for node in [lost] if lost else sorted({guest.node for guest in guests}):
-        if not keeps_quorum(facts, frozenset({node})):
+    providers = current_providers(facts)
+    serving = {provider.node for provider in (*providers.storages.values(), providers.qdevice) if provider}
+    for node in [lost] if lost else sorted({guest.node for guest in guests} | serving):
+        outage = outage_of(facts, nodes=(node,))
+        if not keeps_quorum(facts, (node,), has_qdevice=outage.qdevice is None):
             message = f"the cluster would lose quorum if {node} failed"
-            findings.append(REMAINING_NODES_LOSE_QUORUM.finding(node, message, fix=missing_votes_fix(facts, node)))
-        node_rows = _drill_node(
-            facts, node, [guest for guest in guests if guest.node == node], doubts, foreign_storages
-        )
+            evidence, fix = explain_lost_quorum(facts, outage, (node,))
+            findings.append(REMAINING_NODES_LOSE_QUORUM.finding(node, message, evidence, fix=fix))
+        findings += lost_storage_findings(facts, outage, (node,))
+        own = [guest for guest in guests if guest.node == node]
+        node_rows = drill_with_providers(facts, node, partial(_drill_node, facts, node, own, doubts, foreign_storages))
         rows += [with_restore_test(_with_history(row, history.get(row.vmid)), tests[row.vmid]) for row in node_rows]
     findings += host_tuning_findings(facts, {row.vmid: row.target for row in rows})
     view = replication_view(facts)
@@ -163,10 +170,11 @@ def _drill_node(
     guests: Sequence[Guest],
     doubts: dict[int, Sequence[Doubt]],
     foreign_storages: Collection[str],
+    loss: StorageLoss,
 ) -> Iterator[GuestDrill]:
     """Yield the drill of each guest of *node*, and add the unread sources that it depends on to *doubts*."""
     if facts.is_config_only:
-        yield from configured_recoveries(facts, node, guests)
+        yield from configured_recoveries(facts, node, guests, loss)
         return
     storages, now = cluster_storages(facts), int(cluster_time(facts))
     if not quorate_nodes(facts) or storages is None:
@@ -178,7 +186,8 @@ def _drill_node(
     decision = decide_failover(facts, FailoverOptions(node), hypothetical=True)
     going, staying = _start_times(facts, decision.going), {guest.vmid: guest for guest in decision.staying}
     predictions = predict_ha_guests(facts, node)
-    backups = newest_backups(facts, excluded_node=node, excluded_storages=foreign_storages)
+    backups = _remaining_backups(facts, node, foreign_storages, loss)
+    lost_backups = newest_backups(facts, excluded_storages=foreign_storages) if loss.lost else {}
     doubts.update(decision.doubts)
     manager = build_ha_model(facts).manager
     ha_seconds = _HA_SECONDS_CRM_LOST if manager and manager.master_node == node else _HA_SECONDS
@@ -199,17 +208,35 @@ def _drill_node(
             row = _unmoved_guest_row(facts, row, guest_needs, staying[guest.vmid], prediction, ha_seconds)
             if prediction and prediction.unknown and prediction.target:
                 doubts[guest.vmid] = can_recover(facts, guest, prediction.target).doubts
+        if reasons := loss.lost_disks(guest):
+            row = GuestDrill(guest.vmid, row.name, node, DrillMethod.NONE, obstacles=reasons)
+        row = loss.with_disk_obstacles(row, guest)
         if row.obstacles and undecided:
             reason = f"the quorum state of {', '.join(undecided)} could not be read"
             row = GuestDrill(guest.vmid, row.name, node, DrillMethod.UNKNOWN, obstacles=(reason,))
         if row.way is DrillMethod.NONE and guest.vmid in backups:
-            row = _restored_row(facts, guest, *backups[guest.vmid])
+            target, backup = backups[guest.vmid]
+            row = loss.with_backup_obstacle(_restored_row(facts, guest, target, backup), backup.storage)
         elif row.way is DrillMethod.NONE and not _all_backups_listed(facts, node):
             row = replace(
                 row, way=DrillMethod.UNKNOWN, obstacles=(*row.obstacles, "some backup storages could not be read")
             )
+        elif row.way is DrillMethod.NONE and guest.vmid in lost_backups:
+            reasons = loss.describe([lost_backups[guest.vmid][1].storage])
+            row = replace(row, obstacles=(*row.obstacles, *(f"backup {reason}" for reason in reasons)))
         recoverable = row.way not in (DrillMethod.NONE, DrillMethod.UNKNOWN)
         yield replace(row, age_seconds=now - (row.moment or now)) if recoverable else row
+
+
+def _remaining_backups(
+    facts: ClusterFacts, node: str, foreign_storages: Collection[str], loss: StorageLoss
+) -> dict[int, tuple[str, RestorePoint]]:
+    """Return a node and the newest backup by VMID. A backup on a doubtful storage counts only if there is no other."""
+    excluded = loss.lost.union(foreign_storages)
+    backups = newest_backups(facts, excluded_node=node, excluded_storages=excluded)
+    if loss.doubtful:
+        backups |= newest_backups(facts, excluded_node=node, excluded_storages=excluded | loss.doubtful)
+    return backups
 
 
 def _restored_row(facts: ClusterFacts, guest: Guest, target: str, backup: RestorePoint) -> GuestDrill:

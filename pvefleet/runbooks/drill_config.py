@@ -18,11 +18,14 @@ from pvefleet.guests.placement.fit import Doubt, Need
 from pvefleet.guests.placement.node_fit import can_recover, needs_of
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if_report import GuestForecast
+from pvefleet.runbooks.drill_providers import StorageLoss
 from pvefleet.runbooks.drill_report import DrillMethod, GuestDrill
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 
 
-def configured_recoveries(facts: ClusterFacts, node: str, guests: Sequence[Guest]) -> Iterator[GuestDrill]:
+def configured_recoveries(
+    facts: ClusterFacts, node: str, guests: Sequence[Guest], loss: StorageLoss
+) -> Iterator[GuestDrill]:
     """Yield the drill of each guest of *node*, without an RPO or RTO. The other nodes are assumed to be online."""
     view, predictions = replication_view(facts), predict_ha_guests(facts, node)
     others = [peer.name for peer in membership(facts).peers if peer.name != node]
@@ -37,12 +40,13 @@ def configured_recoveries(facts: ClusterFacts, node: str, guests: Sequence[Guest
             yield replace(row, obstacles=(needs.why,))
         elif unknown := _why_unknown(facts, needs):
             yield replace(row, obstacles=(unknown,))
-        elif needs.node_bound:
-            yield _backup_row(facts, row, guest, needs.node_bound)
+        elif reasons := (*needs.node_bound, *loss.lost_disks(guest)):
+            yield _backup_row(facts, row, guest, reasons, loss)
         elif targets := replicas.get(guest.vmid) if needs.disks else dict.fromkeys(others, ""):
-            yield _moved_row(facts, row, guest, needs, targets, predictions.get(guest.vmid))
+            moved = _moved_row(facts, row, guest, needs, targets, predictions.get(guest.vmid))
+            yield loss.with_disk_obstacles(moved, guest)
         else:
-            yield _backup_row(facts, row, guest, ("the guest is not replicated to another node",))
+            yield _backup_row(facts, row, guest, ("the guest is not replicated to another node",), loss)
 
 
 def _why_unknown(facts: ClusterFacts, needs: Needs) -> str:
@@ -88,15 +92,19 @@ def _moved_row(
     return replace(row, obstacles=obstacles, start=None) if obstacles else row
 
 
-def _backup_row(facts: ClusterFacts, row: GuestDrill, guest: Guest, reasons: Sequence[str]) -> GuestDrill:
+def _backup_row(
+    facts: ClusterFacts, row: GuestDrill, guest: Guest, reasons: Sequence[str], loss: StorageLoss
+) -> GuestDrill:
     """Return the row of a guest that only a backup can recover. *reasons* say why no other node has its disks."""
     coverage, storages = job_coverage(facts)[guest.vmid], replication_view(facts).storages or {}
     usable = {name for name, storage in storages.items() if is_shared(storage) and set(storage.nodes) != {guest.node}}
-    if used := sorted(usable.intersection(job.storage for job in coverage.active)):
+    targets = usable.intersection(job.storage for job in coverage.active)
+    if used := sorted(targets - loss.lost - loss.doubtful):
         obstacles = [f"{key} is not included in backups" for key in disks_outside_backup(guest)]
         if all(storages[name].disabled for name in used):
             obstacles.append(f"backup storage {used[0]} is disabled")
         return replace(row, way=DrillMethod.BACKUP, obstacles=tuple(obstacles))
     # A manual backup, or a directory that is copied elsewhere, may exist. So the guest is not known to be lost.
     no_job = "no backup job saves the guest to shared storage" if coverage.certain else "the backup jobs are unknown"
-    return replace(row, obstacles=(no_job, *reasons))
+    problems = (*(f"backup {reason}" for reason in loss.describe(targets)), *coverage.problems)
+    return replace(row, obstacles=(*(problems or (no_job,)), *reasons))

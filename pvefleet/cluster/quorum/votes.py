@@ -114,15 +114,15 @@ def votes_left(status: QuorumStatus, nodeid: int, *, tie_breaker: int | None = N
     return VotesLeft(status.total_votes, leaving, left, quorate, why)
 
 
-def has_configured_quorum(conf: CorosyncConf, lost: Collection[str]) -> bool:
-    """Check that corosync.conf leaves quorum without the nodes *lost*, if all other nodes and the QDevice vote."""
+def has_configured_quorum(conf: CorosyncConf, lost: Collection[str], *, has_qdevice: bool = True) -> bool:
+    """Check that corosync.conf leaves quorum without the nodes *lost*, and without the QDevice unless *has_qdevice*."""
     remaining = [node for node in conf.nodes if node.name not in lost]
     left, total = (sum(node.votes for node in nodes) for nodes in (remaining, conf.nodes))
     if not remaining:
         return False
     if device := conf.qdevice:
         votes = device.votes or (len(conf.nodes) - 1 if device.algorithm == "lms" else 1)
-        return 2 * (left + votes) > total + votes
+        return 2 * (left + (votes if has_qdevice else 0)) > total + votes
     options = dict(section.settings()) if (section := conf.find("quorum")) else {}
     if options.get("auto_tie_breaker") == "1" and 2 * left == total:
         ids = [str(nodeid) for nodeid in sorted(node.nodeid for node in conf.nodes)]

@@ -27,6 +27,7 @@ from tests.findings.cases.common import (
 from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
+from tests.support.providers import replicate_nas_with_drbd, serve_nas_from_pve02
 
 
 def with_pending_kernel(world: World) -> World:
@@ -38,6 +39,11 @@ def node_shutdown_findings(world: World) -> Sequence[Finding]:
     """Return the findings of a shutdown that is started on the workstation "office"."""
     shutdown = Shutdown("pve02", here="office")
     return tuple(shutdown.findings(world.facts(*shutdown.reads)))
+
+
+def rolling_reboot_findings(world: World) -> Sequence[Finding]:
+    reboot = Reboot(("pve01", "pve02"))
+    return tuple(reboot.findings(world.facts(*reboot.reads)))
 
 
 def update_findings(world: World) -> Sequence[Finding]:
@@ -144,6 +150,8 @@ CASES = (
         make_drain_world,
         lambda world: world.vm(103, "pve02", "hostpci0: 01:00.0\n", status="running"),
     ),
+    Case("DRN-W-0011", reboot_findings, make_drain_world, serve_nas_from_pve02),
+    Case("DRN-W-0012", rolling_reboot_findings, make_drain_world, replicate_nas_with_drbd),
     Case("DRN-W-0010", ha_findings, with_ha_resources, suspended_rule),
     Case(
         "RBT-I-0001",

@@ -14,6 +14,7 @@ from tests.findings.change_cases.hosts import damaged_database
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world
 from tests.support.in_memory.world import World
+from tests.support.providers import serve_nas_from_pve02
 
 
 def vm_103(config: str) -> Fault:
@@ -84,6 +85,7 @@ CASES = (
         "DRN-E-0001", "node.drain pve02", make_drain_world, vm_103(f"{SHARED_DISK_CONF.format(103)}memory: 4000000\n")
     ),
     command_case("DRN-W-0003", "node.reboot pve02", lambda: make_drain_world(2)),
+    command_case("DRL-W-0008", "runbook.drill --lost pve02", make_drain_world, serve_nas_from_pve02),
     command_case("DRN-W-0008", "ha.migrate 103 pve01", make_drain_world, prefers_pve02),
     command_case(
         "RBT-I-0008",
