@@ -16,7 +16,7 @@ from pvefleet.cluster import ceph_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import Details, GuestMove
-from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
+from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
 from pvefleet.cluster_power.startup_order import ClusterGuest, shutdown_groups
 from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused
@@ -56,7 +56,9 @@ from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.ceph_steps import CephBefore
 from pvefleet.maintenance.guest_verdicts import SHUT_DOWN
 
-READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS})
+READS = frozenset(
+    {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}
+).union(provider_order.SHUTDOWN_READS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,13 +221,14 @@ class ShutdownCluster(Procedure[Premise]):
                 "the nodes during the shutdown"
             )
         monitors = ceph_health.monitor_nodes(facts)
+        servers = (*monitors, *sorted(provider_order.providing_nodes(facts).intersection(boots)))
         return Premise(
             cluster=facts.cluster,
             through=ha.through if disarms else "",
             services=ha.service_nodes if disarms else (),
             guests=_cluster_guests(facts),
             boots=boots,
-            turns=_turns(tuple(boots), monitors, self._local_node(facts)),
+            turns=_turns(tuple(boots), servers, self._local_node(facts)),
             monitors=monitors,
             ceph=ceph_steps.state_before(facts, tuple(boots)),
             kept_off=autostart.guests_to_keep_off(facts),
@@ -308,15 +311,15 @@ def _cluster_guests(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
         resource = resources.get(sid_of(guest))
         ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
         found.append(ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf), ha))
-    return tuple(found)
+    return provider_order.with_provider_levels(facts, found)
 
 
-def _turns(nodes: tuple[str, ...], monitors: tuple[str, ...], here: str) -> tuple[tuple[str, ...], ...]:
-    """Return the nodes in power-off order: Ceph monitors late, and one node alone at the very end.
+def _turns(nodes: tuple[str, ...], servers: tuple[str, ...], here: str) -> tuple[tuple[str, ...], ...]:
+    """Return the nodes in power-off order: Ceph monitors and storage *servers* late, and one node alone at the end.
 
     The last node is the one that pvefleet runs on, if any. It confirms that the other nodes have left the cluster.
     """
-    last = here or (monitors or nodes)[-1]
-    others = tuple(name for name in nodes if name not in (*monitors, last))
-    monitor_nodes = tuple(name for name in nodes if name in monitors and name != last)
-    return tuple(filter(None, (others, monitor_nodes, (last,))))
+    last = here or (servers or nodes)[-1]
+    others = tuple(name for name in nodes if name not in (*servers, last))
+    late = tuple(name for name in nodes if name in servers and name != last)
+    return tuple(filter(None, (others, late, (last,))))

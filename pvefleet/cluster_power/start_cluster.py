@@ -9,14 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import groupby
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.last_shutdown import marked_shutdown
 from pvefleet.cluster.runs.report import Details, GuestMove
-from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
-from pvefleet.cluster_power.startup_order import ClusterGuest, start_groups
+from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
+from pvefleet.cluster_power.startup_order import ClusterGuest, provider_level, start_groups
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -51,7 +52,7 @@ from pvefleet.maintenance.ceph_steps import CephBefore
 
 READS = frozenset(
     {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, HELD_GUESTS, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}
-).union(keep_in_place.READS)
+).union(keep_in_place.READS, provider_order.READS)
 _HA_START_TIMEOUT = 600.0
 _CEPH_TIMEOUT = 900.0
 _UNLOCK_TIMEOUT = 30.0
@@ -182,9 +183,10 @@ class StartCluster(Procedure[Premise]):
         keys = (key.partition(":") for key in self.accepted)
         return tuple(subject for code, _, subject in keys if code == SITE_NODE_UNREACHABLE.code)
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:
         places = guests_by_vmid(facts)
-        managed = self._managed(facts)
+        own = {guest.vmid for guest in premise.guests} if premise else set()
+        managed = self._managed(facts).keys() - own
         rows = []
         for guest in self._wanted(facts):
             current = places.get(guest.vmid)
@@ -216,11 +218,16 @@ class StartCluster(Procedure[Premise]):
         places, managed = {guest.vmid: guest.node for guest in inventory.guests}, self._managed(facts)
         present = [
             guest
-            for guest in self._wanted(facts)
+            for guest in provider_order.with_provider_levels(facts, self._wanted(facts))
             if guest.vmid in places and places[guest.vmid] not in self._excluded_nodes
         ]
         # If the shutdown has disarmed HA, arm it regardless of what a node that is still booting reports.
         arms = self.arms and (ha.disarmed or self.ran is not None)
+        if arms:
+            # HA is armed last, which is too late for a provider. Until then, an HA guest starts like any other guest.
+            early = {guest.vmid for guest in present if guest.provider_level and places[guest.vmid] == guest.node}
+            early -= {guest.vmid for guest in ha.kept}
+            managed = {vmid: state for vmid, state in managed.items() if not (vmid in early and state == STARTED)}
         return Premise(
             through=(ha.through or self.through) if arms else "",
             services=(ha.service_nodes or self.services) if arms else (),
@@ -323,15 +330,24 @@ class StartCluster(Procedure[Premise]):
         )
         yield replace(ceph_steps.unset_noout_step(premise.ceph.through), atomic=True)
 
+    def _start_guests(self, premise: Premise) -> Iterator[Step]:
+        """Yield a step for each group. After each level of providers, wait for their storages."""
+        groups = start_groups(premise.guests)
+        for level, same_level in groupby(groups, provider_level):
+            storages: list[str] = []
+            for group in same_level:
+                yield cluster_steps.start_step(group, key=self.key, last=group is groups[-1])
+                storages += (name for guest in group.guests for name in guest.serves)
+            if storages:
+                yield provider_order.wait_for_storages_step(level, storages)
+
     def _steps(self, premise: Premise) -> Iterator[Step]:
         yield cluster_steps.wait_for_cluster_step(self._excluded_nodes)
         yield from self._ceph(premise)
         if premise.locked:
             yield _unlock_step(premise.locked)
         yield from keep_in_place.keep_steps(premise.kept, through=premise.through)
-        groups = start_groups(premise.guests)
-        for number, group in enumerate(groups, 1):
-            yield cluster_steps.start_step(group, key=self.key, last=number == len(groups))
+        yield from self._start_guests(premise)
         if premise.through:
             ignored = keep_in_place.ignored_sids(premise.kept)
             arm = disarm_steps.arm_step(premise.through, start_services_on=premise.services, left_ignored=ignored)

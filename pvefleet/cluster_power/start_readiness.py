@@ -8,6 +8,7 @@ from functools import partial
 from pvefleet.cluster.runs.last_shutdown import marker_of
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
 from pvefleet.cluster_power import cluster_checks, missed_shutdown
+from pvefleet.cluster_power.provider_order import with_provider_levels
 from pvefleet.cluster_power.start_cluster import StartCluster
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.task_traits import traits_of
@@ -29,12 +30,14 @@ _START_TASKS = ("qmstart", "vzstart")
 
 
 def is_ready(facts: ClusterFacts, start: StartCluster) -> Verdict:
-    """Check that all nodes, quorum, Ceph and the storages of the guests are back."""
-    storages = partial(_are_storages_active, vmids={guest.vmid for guest in start.ran or ()})
+    """Check that all nodes, quorum, Ceph and the storages of the guests are back, unless a guest provides them."""
+    guests = with_provider_levels(facts, start.ran or ())
+    provided = {name for guest in guests for name in guest.serves}
+    storages = partial(_are_storages_active, vmids={guest.vmid for guest in guests}, provided=provided)
     return first_unmet((cluster_checks.cluster_has_formed, *ceph_steps.node_return_checks(start.ceph), storages), facts)
 
 
-def _are_storages_active(facts: ClusterFacts, *, vmids: set[int]) -> Verdict:
+def _are_storages_active(facts: ClusterFacts, *, vmids: set[int], provided: set[str]) -> Verdict:
     inventory = guest_inventory(facts)
     if not inventory.known:
         return unmet("the guest list could not be read")
@@ -43,7 +46,7 @@ def _are_storages_active(facts: ClusterFacts, *, vmids: set[int]) -> Verdict:
         needs, found = needs_of(facts, guest), storages.get(guest.node)
         if isinstance(needs, Doubt) or found is None:
             return unmet(f"the storages of guest {guest.vmid} on {guest.node} could not be read")
-        if missing := needs.storages - {storage.name for storage in found if storage.status == "active"}:
+        if missing := needs.storages - provided - {storage.name for storage in found if storage.status == "active"}:
             return unmet(f"storage {min(missing)} is not active on {guest.node}")
     return MET
 
