@@ -26,7 +26,7 @@ _MOVE_QNETD = (
 
 
 def running_dependents(facts: ClusterFacts, outage: Outage, stopped: Collection[int] = ()) -> list[Guest]:
-    """Return the running guests that have a disk on a storage of *outage*, except those that are *stopped* first."""
+    """Return the running guests that have a disk on a storage of *outage*, except the guests in *stopped*."""
     guests = guest_inventory(facts).guests if outage.storages else ()
     return [
         guest

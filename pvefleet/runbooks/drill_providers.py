@@ -18,8 +18,8 @@ class StorageLoss:
     """The storages that go down with a node.
 
     Attributes:
-        lost: those that do not return.
-        doubtful: those whose provider is only a guess, or can be recovered only with manual work.
+        lost: the storages that do not return.
+        doubtful: the storages whose provider is only a guess, or can be recovered only with manual work.
     """
 
     outage: Outage
