@@ -176,6 +176,13 @@ def needs_from_config(vmid: int, kind: str, conf: GuestConf, storages: Mapping[s
             bridges.update(_BRIDGE.findall(value))
     is_vm = kind == "qemu"
     own, mapped = passthrough_devices(options)
+    ram_storage = storages.get(values.get("vmstate", "").partition(":")[0])
+    if ram_storage is not None and is_shared(ram_storage):
+        used.add(ram_storage.id)
+        own, _ = passthrough_devices(tuple(option for option in options if option[0] != "vmstate"))
+        # A replica may be older than the RAM, and resuming on it would corrupt the guest's file systems.
+        if disks or bound:
+            own += ("the VM is hibernated, and its RAM state matches only the local disks on its current node",)
     return Needs(
         vmid=vmid,
         type=kind,
