@@ -15,7 +15,7 @@ from pvefleet.findings.drain import REBOOT_LOSES_QUORUM, STORAGE_GOES_DOWN
 from pvefleet.findings.drill import STORAGE_LOST_WITH_NODE
 from pvefleet.findings.totem import QUORUM_WOULD_BE_LOST
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.providers import Outage, keeps_quorum
+from pvefleet.guests.providers import Outage, keeps_quorum, outage_of
 from pvefleet.guests.steps.downtime import impact_line
 from pvefleet.guests.steps.gates import format_vmids
 
@@ -36,6 +36,14 @@ def running_dependents(facts: ClusterFacts, outage: Outage, stopped: Collection[
         and guest.vmid not in stopped
         and outage.storages_of(guest)
     ]
+
+
+def guest_stop_findings(facts: ClusterFacts, vmids: Collection[int]) -> Iterator[Finding]:
+    """Yield the findings of a plan that stops or restarts the running guests *vmids*, in no particular order."""
+    if vmids:
+        outage = outage_of(facts, vmids=vmids)
+        yield from planned_storage_findings(outage, running_dependents(facts, outage))
+        yield from planned_quorum_findings(facts, outage)
 
 
 def planned_storage_findings(outage: Outage, dependents: Iterable[Guest]) -> Iterator[Finding]:

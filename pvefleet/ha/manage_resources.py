@@ -31,6 +31,7 @@ from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.needs import needs_from_config
+from pvefleet.guests.provider_findings import guest_stop_findings
 from pvefleet.guests.replicas.coverage import ha_replica_findings
 from pvefleet.guests.replicas.snapshot_disks import jobs_of
 from pvefleet.guests.selector import parse
@@ -96,6 +97,7 @@ class _ManageGuests(Procedure[Premise]):
         running = [guest for guest in self._selected_guests(facts) if guest.state is GuestState.RUNNING]
         if shut_down := [guest for guest in running if sid_of(guest) in stopping]:
             yield shutdown_finding(facts.cluster or "cluster", shut_down)
+            yield from guest_stop_findings(facts, {guest.vmid for guest in shut_down})
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the guests whose settings differ from the requested ones."""

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import ClassVar
 
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Lane, Procedure
@@ -15,6 +16,7 @@ from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.prerequisites import migration_doubts
 from pvefleet.guests.placement.transfer_fit import transfer_findings
+from pvefleet.guests.provider_findings import guest_stop_findings
 from pvefleet.guests.steps.copy_estimate import estimate_promised
 from pvefleet.guests.steps.downtime import impact_line, migration_impact, restart_impact
 from pvefleet.ha.forced_stop import shutdown_warning
@@ -59,6 +61,9 @@ class _MoveGuest(Procedure[Premise]):
         ]
         yield from transfer_findings(facts, ((guest.node, self.node) for guest in guests))
         yield from migration_doubts(facts, {guest.vmid: self.node for guest in guests})
+        running = (guest for guest in guests if guest.state is GuestState.RUNNING)
+        restarted = {guest.vmid for guest in running if guest.type == "lxc" or self.verb != MIGRATE}
+        yield from guest_stop_findings(facts, restarted)
         for guest in guests:
             fit = target.fit(guest, by_ha=True, live=self.verb == MIGRATE)
             if fit.may_try:

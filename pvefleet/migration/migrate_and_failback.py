@@ -42,6 +42,7 @@ from pvefleet.guests.placement.replica_fit import REPLICA_READS, deletion_notes,
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.placement.volume_fit import image_removal_argv, is_image_volume_id, volumes_are_absent
+from pvefleet.guests.provider_findings import guest_stop_findings
 from pvefleet.guests.replicas import last_copy
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.guests.steps import gates, guest_lanes, guest_marks, guest_state, power_tasks
@@ -163,6 +164,8 @@ class _MigrationProcedure(Procedure[Premise]):
             yield from _hung_task_findings(facts, guest)
         places = ((guest.target, guest.vmid) for guest in plan.migrations if not guest.ha)
         yield from migration_doubts(facts, {guest.vmid: guest.target for guest in plan.migrations})
+        restarted = {guest.vmid for guest in plan.migrations if guest.running and guest.type == "lxc"}
+        yield from guest_stop_findings(facts, restarted)
         yield from stale_import_findings(facts, places)
         yield from unread_import_findings(facts, {recovery.guest.target for recovery in plan.from_replicas})
         yield from transfer_findings(facts, ((guest.source, guest.target) for guest in plan.migrations))

@@ -20,7 +20,13 @@ from tests.support.in_memory.state.backups import listing_with
 from tests.support.in_memory.state.qdevice import QNETD_HOST, QDeviceModel
 from tests.support.in_memory.world import World
 from tests.support.pasting import run_pasted_command
-from tests.support.providers import PVE02_ADDRESS, add_server_vm, replicate_nas_with_drbd, serve_nas_from_pve02
+from tests.support.providers import (
+    NAS_ADDRESS,
+    PVE02_ADDRESS,
+    add_server_vm,
+    replicate_nas_with_drbd,
+    serve_nas_from_pve02,
+)
 
 COPIES = Path(__file__).parents[1] / "fixtures/providers"
 NODE, GUEST = Provider("pve02"), Provider("pve01", 150)
@@ -196,6 +202,27 @@ def test_removal_of_the_nfs_server_is_refused() -> None:
 )
 def test_stopping_a_storage_guest_warns_unless_its_clients_stop_first(command: str, startup: str, warns: bool) -> None:
     assert ("DRN-W-0011" in blocking_codes(add_server_vm(make_drain_world(), more=startup), command)) == warns
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "warns"),
+    [("ha.set 150 --state stopped", True), ("ha.relocate 150 pve01", True), ("ha.migrate 150 pve01", False)],
+)
+def test_ha_commands_warn_if_they_stop_a_storage_guest(command: str, warns: bool) -> None:
+    world = add_server_vm(make_drain_world())
+    world.add("vm:150", "pve03")
+
+    assert ("DRN-W-0011" in blocking_codes(world, command)) == warns
+
+
+@pytest.mark.slow
+def test_migration_warns_before_it_restarts_a_storage_container() -> None:
+    world = make_drain_world()
+    conf = f"memory: 512\nrootfs: local:150/vm-150-disk-0.raw,size=4G\nnet0: name=eth0,ip={NAS_ADDRESS}/24\n"
+    world.ct(150, "pve03", conf, status="running")
+
+    assert "DRN-W-0011" in blocking_codes(world, "guest.migrate 150 --to pve01")
 
 
 @pytest.mark.slow
