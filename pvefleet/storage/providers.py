@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import ip_address
-from pathlib import PurePosixPath
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
@@ -107,9 +106,9 @@ def _parent_storage(storage: Storage, storages: Iterable[Storage]) -> Storage | 
     path = storage.get("path")
     if storage.type != "dir" or not path or storage.get("is_mountpoint") not in (None, "0", "no", "off", "false"):
         return None
-    directories = {_directory(other): other for other in storages if other is not storage}
-    candidates = (PurePosixPath(path), *PurePosixPath(path).parents)
-    return next((directories[str(parent)] for parent in candidates if str(parent) in directories), None)
+    others = (other for other in storages if other is not storage and _directory(other))
+    parents = (other for other in others if f"{path}/".startswith(f"{_directory(other)}/"))
+    return max(parents, key=lambda parent: len(_directory(parent)), default=None)
 
 
 def _directory(storage: Storage) -> str:
