@@ -1,4 +1,4 @@
-"""Follow-up polls, made only when needed: for advice, black boxes, isolated nodes, paused VMs and configurations.
+"""Follow-up polls, made only when needed: for advice, black boxes, isolated nodes and configurations.
 
 Configurations are missing if neither speaker (see :mod:`pvefleet.facts.guests.configs`) was reached and a third node
 was not reached either, if a node's member list is stale, or if a node polls only itself.
@@ -16,11 +16,9 @@ from pvefleet.facts.agent import black_box
 from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts, facts_script
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests import configs as guest_configs
-from pvefleet.facts.guests.machine_states import IO_ERROR, MACHINE_STATES
 from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Source
-from pvefleet.facts.storage import device_mapper
 
 Readings = Sequence[Outcome[NodeReading]]
 Ask = Callable[[Sequence[str], FactsScript], Readings]
@@ -91,19 +89,6 @@ def with_isolated_networks(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -
         return raw_facts
     nodes, sources = isolation.follow_up_request(facts, has_network=NETWORK in raw_facts.sections)
     return _with_sources(raw_facts, nodes, sources, ask)
-
-
-def with_pools_of_paused_vms(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawFacts:
-    """Return *raw_facts* with the thin pools of nodes on which an I/O error has paused a VM."""
-    if device_mapper.POOLS_OF_PAUSED_VMS not in raw_facts.sections:
-        return raw_facts
-    nodes = [
-        node.name
-        for node in facts.responding_nodes
-        if (seen := node.get(MACHINE_STATES)) and seen.value
-        if any(vm.status == IO_ERROR for vm in seen.value.vms.values())
-    ]
-    return _with_sources(raw_facts, nodes, device_mapper.PAUSED_VM_SOURCES, ask)
 
 
 def _with_sources(raw_facts: RawFacts, nodes: Sequence[str], sources: Sequence[Source], ask: Ask) -> RawFacts:

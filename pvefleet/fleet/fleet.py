@@ -177,7 +177,6 @@ class Fleet:
         completed = follow_up_poll.with_advice_sections(completed, facts, ask)
         completed = follow_up_poll.with_black_boxes(completed, facts, ask)
         completed = follow_up_poll.with_isolated_networks(completed, facts, ask)
-        completed = follow_up_poll.with_pools_of_paused_vms(completed, facts, ask)
         return completed, facts if completed is raw else cluster.assemble(completed)
 
     def read_nodes(self, facts_script: FactsScript, nodes: Sequence[Node]) -> tuple[Outcome[NodeReading], ...]:

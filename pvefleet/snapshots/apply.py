@@ -16,6 +16,7 @@ from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY
+from pvefleet.findings.disks import THIN_POOL_FAILED, THIN_POOL_FULL
 from pvefleet.findings.snapshots import (
     DELETION_BLOCKERS_UNKNOWN,
     DELETION_IMPOSSIBLE,
@@ -27,6 +28,7 @@ from pvefleet.findings.snapshots import (
     STORAGE_NEARLY_FULL,
 )
 from pvefleet.guests.storages import guests_on_full_storage
+from pvefleet.guests.thin_pools import unwritable_pools_of
 from pvefleet.snapshots import create, delete_and_prune
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import PruneSnapshots
@@ -66,6 +68,8 @@ class ApplySnapshots(Procedure[Premise]):
             {
                 STORAGE_NEARLY_FULL,
                 FREE_SPACE_UNKNOWN,
+                THIN_POOL_FULL,
+                THIN_POOL_FAILED,
                 DISKS_LACK_SNAPSHOT,
                 SNAPSHOT_IN_USE,
                 DELETION_IMPOSSIBLE,
@@ -105,6 +109,9 @@ class ApplySnapshots(Procedure[Premise]):
         }
         blocked |= {
             guest.vmid: f"it is unknown whether guest {guest.vmid} is running" for guest in selection.state_unknown
+        }
+        blocked |= {
+            guest.vmid: fault.message for guest in selection.guests for fault in unwritable_pools_of(facts, guest)
         }
         if self.create.ram:
             blocked |= ram_replication_blockers(facts, selection.guests, accepted=self.accepted)

@@ -27,6 +27,7 @@ from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.snapshots import SNAPSHOT_NAME_TAKEN_ON_DISK, SNAPSHOTS_UNSUPPORTED
 from pvefleet.guests.inventory import Guest
@@ -35,6 +36,7 @@ from pvefleet.guests.steps import guest_marks
 from pvefleet.guests.steps.diagnosis import guest_diagnosis
 from pvefleet.guests.steps.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.guests.storages import full_storage_findings
+from pvefleet.guests.thin_pools import disk_writes, unwritable_pool_findings
 from pvefleet.snapshots import snapshot_guests
 from pvefleet.snapshots.naming import label_of, unique_name
 from pvefleet.snapshots.node_tasks import queue_snapshot
@@ -76,7 +78,7 @@ class CreateSnapshots(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset(
         {
             *(QUORUM, GUEST_CONFIGS, GUESTS),
-            *(REPLICATION_CONFIG, STORAGES, ZFS, QEMU_VERSIONS),
+            *(REPLICATION_CONFIG, STORAGES, ZFS, QEMU_VERSIONS, MAPPED_DEVICES),
             *READS,
         }
     )
@@ -107,6 +109,7 @@ class CreateSnapshots(Procedure[Premise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield findings about the guests and the free space on their storages."""
         selection, subject = self.select_guests(facts), facts.cluster or "cluster"
+        yield from unwritable_pool_findings(facts, map(disk_writes, selection.guests))
         yield from snapshot_guests.selection_findings(facts, selection)
         unsupported, name_in_use = (
             self.unsupported_guests(facts, selection.guests),

@@ -27,6 +27,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES
@@ -45,6 +46,7 @@ from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.steps import guest_marks
 from pvefleet.guests.steps.diagnosis import guest_diagnosis
 from pvefleet.guests.steps.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
+from pvefleet.guests.thin_pools import PoolFault, unwritable_pools_of
 from pvefleet.replication import run_checks
 from pvefleet.replication.run import run_job_step
 from pvefleet.snapshots import clocks, delete_checks, references, snapshot_guests
@@ -132,7 +134,7 @@ class _Deletion(Procedure[Premise]):
     """
 
     reads: ClassVar[frozenset[Section]] = frozenset(
-        {QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, ZFS_REFERENCES, QEMU_VERSIONS, *READS}
+        {QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, ZFS_REFERENCES, QEMU_VERSIONS, MAPPED_DEVICES, *READS}
     )
     traits = Traits(stops_all=False, status_task="guest.list", next_task="snapshot.list")
 
@@ -181,6 +183,10 @@ class _Deletion(Procedure[Premise]):
         yield from finding_for_guests(GUESTS_WITHOUT_DISKS, subject, message, spared)
         affected = tuple(guest for guest, _ in chosen.deletions)
         yield from snapshot_guests.selection_findings(facts, replace(chosen.selection, guests=affected, templates=()))
+        for guest in affected:
+            for fault in _read_only_pools(facts, guest):
+                message = f"cannot delete snapshots of guest {guest.vmid}: {fault.message}"
+                yield DELETION_IMPOSSIBLE.finding(str(guest.vmid), message, fix=fault.finding().advice)
         yield from delete_checks.removal_findings(facts, chosen.deletions, after_snapshot=self._after_snapshot)
 
     def premise(self, facts: ClusterFacts) -> Premise:
@@ -315,6 +321,10 @@ def may_still_be_pruned(facts: ClusterFacts, *, planned: GuestDeletions, series:
     return failed_permanently(f"the snapshots of {place.label} that the plan kept have been deleted since")
 
 
+def _read_only_pools(facts: ClusterFacts, guest: Guest) -> list[PoolFault]:
+    return [fault for fault in unwritable_pools_of(facts, guest) if not fault.allows_deletion]
+
+
 def plan_deletions(
     facts: ClusterFacts, guest: Guest, names: Sequence[str], accepted: Collection[str], *, after_snapshot: bool = False
 ) -> GuestDeletions:
@@ -329,6 +339,8 @@ def plan_deletions(
     ]
     obstacles = deletion_obstacles(facts, guest, names, after_snapshot=after_snapshot)
     risks += [(name, f"{DELETION_IMPOSSIBLE}:{guest.vmid}", obstacle.why) for name, obstacle in obstacles.items()]
+    for fault in _read_only_pools(facts, guest):
+        risks += [(name, f"{DELETION_IMPOSSIBLE}:{guest.vmid}", fault.message) for name in names]
     blocked = {name: f"{reason} ({key})" for name, key, reason in risks if key not in accepted}
     unknown_key = f"{DELETION_BLOCKERS_UNKNOWN}:{guest.node}"
     # Do not wait for a job that cannot run: the deletion then reports the problem immediately.

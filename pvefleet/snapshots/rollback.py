@@ -32,6 +32,7 @@ from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.replication import REPLICATION as REPLICATION_SECTION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES
@@ -53,6 +54,8 @@ from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.pending_imports import blocking_import_findings, with_import_gate
 from pvefleet.guests.steps.start_stop import stop_step
+from pvefleet.guests.storages import volumes_of
+from pvefleet.guests.thin_pools import unwritable_pool_findings
 from pvefleet.ha import crm_commands, release_guests
 from pvefleet.ha.release_guests import ResourceInError
 from pvefleet.ha.rule_request import sid_of
@@ -130,7 +133,7 @@ class RollbackGuest(Procedure[Premise]):
     traits = Traits(depends_on=("guest_processes",), status_task="guest.list", next_task="guest.list")
     reads: ClassVar[frozenset[Section]] = frozenset(
         {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, ZFS_REFERENCES, VOLUMES, HELD_GUESTS, *READS}
-    ) | {QEMU_VERSIONS}
+    ) | {QEMU_VERSIONS, MAPPED_DEVICES}
 
     guest: str
     snapshot: str
@@ -169,6 +172,9 @@ class RollbackGuest(Procedure[Premise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         guest = select_single_guest(facts, self.guest)
         snapshot = require_snapshot(guest, self.snapshot)
+        # A rollback removes each thin volume before it creates the new one.
+        storages = (storage for storage, _ in volumes_of(snapshot))
+        yield from unwritable_pool_findings(facts, [(guest.vmid, guest.node, storages)])
         findings = tuple(rollback_findings(facts, guest, snapshot))
         yield from findings
         yield from blocking_import_findings(facts, ((guest.node, guest.vmid),))

@@ -15,7 +15,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import REACH
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
-from pvefleet.facts.storage.device_mapper import POOLS_OF_PAUSED_VMS
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.mounts import MOUNTS
 from pvefleet.facts.storage.zfs_pools import POOL_STATES
 
@@ -23,7 +23,7 @@ USAGE_SECTIONS = (ROOT_DISK, MEMORY_USAGE, STATISTICS)
 SERVICE_SECTIONS = (STOPPED_DAEMONS, UNIT_JOURNALS)
 STATUS_SECTIONS = (
     *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
-    *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, HELD_GUESTS, POOLS_OF_PAUSED_VMS),
+    *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, HELD_GUESTS, MAPPED_DEVICES),
     *(ACTIVE_RESTORE_TEST, TAKEOVERS),
 )
 """The sections that ``cluster.status`` always reads."""

@@ -20,7 +20,6 @@ SUBJECTS = {
     "block-devices": {"storages"},
     "ceph": {"Ceph"},
     "certificates": {"TLS"},
-    "device-mapper": {"storages", "SAN"},
     "disk-health": {"SMART"},
     "transfer-networks": {"network"},
     "firewall": {"firewall"},

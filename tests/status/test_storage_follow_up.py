@@ -157,14 +157,10 @@ def test_status_skips_pvesm_if_the_report_is_already_critical(world: World) -> N
     assert keys(world) == [("NOD-E-0001", "pve03")]
 
 
-@pytest.mark.parametrize("source", ["dmsetup", "lvs"])
-def test_a_thin_pool_is_read_and_named_once_it_has_paused_a_vm(source: str) -> None:
+def test_a_vm_that_a_full_thin_pool_has_paused_names_the_pool() -> None:
     world = host_with_disks()
-    if source == "dmsetup":
-        set_thin_pool_usage(world, metadata=100, mode="ro")
-    else:
-        world["pve01"].overrides["lvs-thin-pools"] = (0, "  vm-data vm-data twi-aotzM- 95.37g 61.00  100.00\n", "")
-    assert keys(world) == []
+    set_thin_pool_usage(world, metadata=100, mode="ro")
+    assert keys(world) == [("DSK-E-0011", "pve01")]
 
     world.vm(101, "pve01", "scsi0: thin:vm-101-disk-0\n", status="running")
     world["pve01"].overrides["machine-states"] = machine_states_answer({101: "io-error"})

@@ -64,11 +64,10 @@ class IscsiSession:
     disks: tuple[str, ...]
 
 
-_SECONDS = 15
-_HAS_DMSETUP = "[ -e /dev/mapper/control ] && command -v dmsetup >/dev/null"
+_SECONDS = 4
 # Without --noflush, the query commits the metadata of each thin pool.
 _DMSETUP = f"""\
-{_HAS_DMSETUP} || exit 0
+[ -e /dev/mapper/control ] && command -v dmsetup >/dev/null || exit 0
 for disk in /sys/block/sd*; do read -r number <"$disk/dev" && echo "disk $number ${{disk##*/}}"; done 2>/dev/null
 {exec_unless_stuck("dm-status", _SECONDS, "dmsetup status --noflush")}"""
 
@@ -83,24 +82,11 @@ done 2>/dev/null
 """
 
 _MAPPED = Source("dm-status", _DMSETUP, _SECONDS)
-_LVS_COMMAND = (
-    "lvs --noheadings --units g -S segtype=thin-pool -o lv_name,vg_name,lv_attr,lv_size,data_percent,metadata_percent"
-)
-_LVS = Source(
-    "lvs-thin-pools",
-    f"{_HAS_DMSETUP} && exit 0\ncommand -v lvs >/dev/null || exit 0\n{exec_unless_stuck('lvs', 5, _LVS_COMMAND)}",
-    5,
-)
-PAUSED_VM_SOURCES = (_MAPPED, _LVS)
-"""The follow-up poll of a node on which an I/O error has paused a VM. ``lvs`` runs only if ``dmsetup`` cannot."""
 _ISCSI = Source("iscsi-sessions", _SESSIONS, 3)
 
 _DISK = re.compile(r"^disk (\d+:\d+) (\S+)\n", re.MULTILINE)
 _TARGET = re.compile(r"(?P<name>.+?): (?:\d+ \d+ (?P<type>\S+) ?(?P<status>.*))?")
 _THIN_POOL = re.compile(r"\d+ (\d+)/([1-9]\d*) (\d+)/([1-9]\d*) \S+ (\w+)")
-_LVS_ROW = re.compile(r"^ *(\S+) +(\S+) +t\S{7}(\S)\S +\S+ +(\d+\.\d+) +(\d+\.\d+) *$", re.MULTILINE)
-"""An active thin pool. The ninth attribute is its health."""
-_LVS_MODES = {"-": "rw", "F": "failed", "D": "out_of_data_space", "M": "ro"}
 _PATH = re.compile(r"(\d+:\d+) ([A-Za-z]) \d")
 _RAID_TARGETS = {
     "raid": re.compile(r"(?P<level>raid\d+)\S* \d+ (?P<health>\S+) (?P<done>\d+)/(?P<total>\d+)"),
@@ -114,12 +100,8 @@ def parse_mapped_devices(answers: Answers) -> Seen[MappedDevices]:
     return answers.read(_MAPPED.name, "dmsetup status", _mapped_devices)
 
 
-def parse_pools_of_paused_vms(answers: Answers) -> Seen[tuple[ThinPool, ...]] | None:
-    """Return the thin pools from the follow-up poll, or None if the node needed none."""
-    if _LVS.name not in answers.by_name:
-        return None
-    from_kernel = answers.read(_MAPPED.name, "dmsetup status", lambda text: _mapped_devices(text).thin_pools)
-    return from_kernel if from_kernel.value or from_kernel.problem else answers.read(_LVS.name, "lvs", _lvs_pools)
+def _parse_follow_up(answers: Answers) -> Seen[MappedDevices] | None:
+    return parse_mapped_devices(answers) if _MAPPED.name in answers.by_name else None
 
 
 def parse_iscsi_sessions(answers: Answers) -> Seen[tuple[IscsiSession, ...]]:
@@ -172,13 +154,6 @@ def _thin_pool(mapped_name: str, status: str) -> ThinPool:
     return ThinPool(group, name, usage[5], data, metadata, "needs_check" in status.split())
 
 
-def _lvs_pools(text: str) -> tuple[ThinPool, ...]:
-    return tuple(
-        ThinPool(group, name, _LVS_MODES.get(health, f"lv_attr {health}"), float(data) / 100, float(metadata) / 100)
-        for name, group, health, data, metadata in _LVS_ROW.findall(text)
-    )
-
-
 def _sessions(text: str) -> tuple[IscsiSession, ...]:
     sessions = []
     for line in text.splitlines():
@@ -191,7 +166,7 @@ def _sessions(text: str) -> tuple[IscsiSession, ...]:
 
 MAPPED_DEVICES = ParsedSection("device-mapper", (_MAPPED,), parse_mapped_devices, notes_only=True)
 """The usage of the node's thin pools, the paths of its multipath devices, and the images of its RAID volumes."""
-POOLS_OF_PAUSED_VMS = ParsedSection("pools-of-paused-vms", (), parse_pools_of_paused_vms, notes_only=True)
-"""After a follow-up poll, the thin pools of each node on which an I/O error has paused a VM."""
+POOLS_OF_PAUSED_VMS = ParsedSection("pools-of-paused-vms", (), _parse_follow_up, notes_only=True)
+"""Only in older recordings, which have the devices of a node only if an I/O error had paused one of its VMs."""
 ISCSI_SESSIONS = ParsedSection("iscsi-sessions", (_ISCSI,), parse_iscsi_sessions, notes_only=True)
 """The node's iSCSI sessions."""

@@ -1,0 +1,114 @@
+"""The mode of a thin pool in the status and in plans, with the output of the real dmsetup."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from pvefleet.engine import planning
+from pvefleet.engine.procedure import Procedure
+from pvefleet.facts.cluster import assemble
+from pvefleet.facts.section import Section
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, POOLS_OF_PAUSED_VMS
+from pvefleet.snapshots.apply import ApplySnapshots
+from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
+from pvefleet.snapshots.delete_checks import Series
+from pvefleet.snapshots.retention import Keep
+from pvefleet.snapshots.rollback import RollbackGuest
+from pvefleet.status.command import cluster_status
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
+from tests.support.drain_stage import make_empty_world
+from tests.support.fleets import fleet_of
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
+from tests.support.real_kernel import default_installation, set_thin_pool
+from tests.support.restore_stage import make_restore
+
+STOPPED = {"thin-data-full": "has run out of data space", "thin-metadata-full": "has run out of metadata space"}
+
+
+def plan(world: World, procedure: Procedure[Any]) -> planning.Planned:
+    sections = [section for section in planning.plan_reads(procedure) if isinstance(section, Section)]
+    return planning.plan(procedure, world.facts(*sections), ())
+
+
+def test_a_healthy_thin_pool_has_no_finding() -> None:
+    world = default_installation()
+
+    assert cluster_status(fleet_of(world)).findings == ()
+    assert plan(world, CreateSnapshots("101", "two")).report.refusals == ()
+
+
+def test_a_node_without_mapped_devices_has_no_finding() -> None:
+    world = World(3)
+    world.override("dm-status", (0, "No devices found\n", ""))
+
+    assert cluster_status(fleet_of(world)).findings == ()
+
+
+@pytest.mark.parametrize("transcript", STOPPED)
+def test_the_status_reports_a_stopped_pool_although_no_vm_has_paused(transcript: str) -> None:
+    report = cluster_status(fleet_of(default_installation(transcript)))
+
+    (finding,) = report.findings
+    assert finding.message == f"thin pool pve/data on pve01 {STOPPED[transcript]}"
+    assert finding.affected == ("100", "101")
+    assert finding.advice[-1].command.endswith(" runbook.show thin-pool-full --set node=pve01 --set pool=pve/data")
+
+
+def test_an_older_recording_keeps_the_pool_of_its_follow_up_poll() -> None:
+    raw = default_installation("thin-data-full").poll(*STATUS_SECTIONS)
+    older = replace(raw, sections=raw.sections - {MAPPED_DEVICES} | {POOLS_OF_PAUSED_VMS})
+
+    assert [finding.code for finding in status_report(assemble(older)).findings] == ["DSK-E-0011"]
+
+
+@pytest.mark.parametrize("transcript", STOPPED)
+@pytest.mark.parametrize("procedure", [CreateSnapshots("101", "two"), RollbackGuest("101", "one", now=1)])
+def test_a_stopped_pool_refuses_a_snapshot_and_a_rollback(transcript: str, procedure: Procedure[Any]) -> None:
+    report = plan(default_installation(transcript), procedure).report
+
+    assert "DSK-E-0011:pve01" in report.refusals
+    assert "thin-pool-full" in report.next_command
+
+
+def test_a_stopped_pool_does_not_refuse_a_snapshot_on_another_node() -> None:
+    world = default_installation("thin-metadata-full")
+    world.vm(102, "pve02", "virtio0: local-lvm:vm-102-disk-0,size=1G\n")
+
+    assert plan(world, CreateSnapshots("102", "two")).report.refusals == ()
+
+
+def test_scheduled_snapshots_skip_only_the_guests_on_a_stopped_pool() -> None:
+    world = default_installation("thin-metadata-full")
+    world.vm(102, "pve02", "virtio0: local-lvm:vm-102-disk-0,size=1G\n")
+
+    prune = PruneSnapshots(guests="@all", series=Series("daily"), keep=Keep(last=3), now=int(NOW))
+    planned = plan(world, ApplySnapshots(CreateSnapshots("@all", "auto-daily-20261121-032104"), prune))
+
+    assert planned.report.refusals == ()
+    assert dict(planned.premise.held).keys() == {100, 101}
+
+
+@pytest.mark.parametrize(("transcript", "is_refused"), [("thin-data-full", False), ("thin-metadata-full", True)])
+def test_a_snapshot_can_be_deleted_unless_its_pool_is_read_only(transcript: str, is_refused: bool) -> None:
+    report = plan(default_installation(transcript), DeleteSnapshots(guests="101", snapshot="one")).report
+
+    assert ("SNT-E-0040:101" in report.refusals) is is_refused
+    assert bool(report.refusals) is is_refused
+
+
+@pytest.mark.slow
+def test_a_stopped_pool_refuses_a_restore() -> None:
+    world = make_empty_world()
+    world.vm(100, "pve01", "memory: 512\nscsi0: local-lvm:vm-100-disk-0,size=4G\n")
+    world.backup(100)
+    assert plan(world, make_restore(world, "100", storage="local-lvm")).report.refusals == ()
+
+    set_thin_pool(world, "thin-metadata-full")
+
+    assert plan(world, make_restore(world, "100", storage="local-lvm")).report.refusals == ("DSK-E-0011:pve01",)
