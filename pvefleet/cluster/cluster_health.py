@@ -11,6 +11,7 @@ from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.pve.database_error import DATABASE_ERROR
 
 HA_FRESH_SECONDS = 15.0
 """An LRM that holds its lock updates its status every 10 s. An older status means that it has missed a cycle."""
@@ -198,7 +199,7 @@ def explain_unknown_start(facts: ClusterFacts, node: str) -> str:
 
 
 def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Check that /etc/pve on *node* is mounted and writable."""
+    """Check that /etc/pve on *node* is mounted and writable. Only the poll of a plan reads a database error."""
     if not node:
         return unmet("no reachable node is quorate, so /etc/pve is read-only")
     node_facts = facts.find_node(node)
@@ -210,6 +211,8 @@ def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet(f"/etc/pve on {node} could not be read")
     if not state.mounted:
         return unmet(f"/etc/pve is not mounted on {node}")
+    if node_facts and (seen := node_facts.get(DATABASE_ERROR)) and seen.value:
+        return unmet(f"pmxcfs on {node} rejects all writes until it is restarted ({seen.value})")
     return MET if state.writable else unmet(f"/etc/pve on {node} is read-only")
 
 

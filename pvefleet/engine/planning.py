@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from pvefleet.cluster import identity
 from pvefleet.cluster.advice.cautions import with_caution
 from pvefleet.cluster.advice.prerequisites import with_prerequisite
+from pvefleet.cluster.nodes.write_failures import database_error_findings
 from pvefleet.cluster.runs.report import PlannedStep, PlanReport
 from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
@@ -25,6 +26,7 @@ from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritic
 from pvefleet.engine.run_context import Clock
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_in
+from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import Reads
 from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD, UNREPLICATED_DATA
@@ -64,7 +66,7 @@ class Planned:
 
 def plan_reads(procedure: Procedure[Any]) -> Reads:
     """Return what to poll for a plan of *procedure*. Such a poll always includes the corosync membership."""
-    return procedure.reads | {RUN_STORAGE}
+    return procedure.reads | {RUN_STORAGE, DATABASE_ERROR}
 
 
 def accepts_for(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
@@ -220,6 +222,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         if lease_storage.is_rescue(procedure, premise):
             optional = lease_storage.uninvolved_nodes(holders, lanes, steps, details.guests)
         unwritable = lease_storage.blocking_findings(facts, holders - optional)
+        unwritable += _database_errors(procedure, lanes, facts)
         refusals += [f"{finding.code}:{finding.subject}" for finding in unwritable]
         # The first blocker gives the advice, and a full disk may be the cause of the procedure's own findings.
         general = sum(finding.code in {*identity.IDENTITY_CODES, SPLIT_BRAIN} for finding in findings)
@@ -254,6 +257,16 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         report = replace(report, next_command=explain or procedure.traits.status_command)
         report = _with_advice(report, report.blocking_findings or (excluding if premise is None else ()), hint)
     return Planned(procedure, facts, premise, lanes, report, transient, optional, needs_volumes)
+
+
+def _database_errors(procedure: Procedure[Any], lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[Finding, ...]:
+    """Return a finding for each node that would change a guest although its pmxcfs rejects writes."""
+    # Stopping guests and nodes must remain possible.
+    if procedure.allowed_in_split_brain:
+        return ()
+    acting = lease_storage.acting_nodes(step for lane in lanes for step in lane.steps if step.targets)
+    nodes = (node for node in facts.responding_nodes if node.name in acting)
+    return tuple(finding for node in nodes for finding in database_error_findings(node))
 
 
 def _pending_consequences(lane: Lane, facts: ClusterFacts) -> Sequence[Step]:

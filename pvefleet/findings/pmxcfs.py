@@ -61,6 +61,18 @@ PMXCFS_READ_ONLY = Kind(
     acceptable=True,
 )
 
+PMXCFS_REJECTS_WRITES = Kind(
+    "PMX-E-0007",
+    "pmxcfs rejects writes after a database error",
+    "A write to config.db has failed, usually because the root disk was full. Every change to /etc/pve now fails on "
+    "this node until pmxcfs is restarted, even if the disk has space again. HA cannot renew its locks, so an armed "
+    "watchdog resets the node about a minute after the error.",
+    pvefleet_step(
+        "free space first", "pvefleet runbook.show disk-full --set node={subject}", condition="If the root disk is full"
+    ),
+    native_step("Restart pmxcfs on {subject}", "systemctl restart pve-cluster", node="{subject}"),
+)
+
 ISOLATED_NODE_WOULD_OVERWRITE = Kind(
     "PMX-E-0005",
     "isolated node would overwrite the cluster's /etc/pve",

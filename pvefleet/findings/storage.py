@@ -65,3 +65,19 @@ STORAGE_MAY_HANG = Kind(
         condition="If it does not respond",
     ),
 )
+
+FULL_DISK_RESETS_NODE = Kind(
+    "STO-E-0008",
+    "root disk is full, and the HA watchdog is armed",
+    "Once root's reserved blocks are used up too, pmxcfs rejects all writes and HA cannot renew its locks. The "
+    "watchdog resets the node about a minute later, with all its guests.",
+    remark("Do not stop or kill pve-ha-lrm or watchdog-mux"),
+    manual_step("Free space on {subject} at once"),
+    native_step(
+        "then restart pmxcfs on {subject}",
+        "systemctl restart pve-cluster",
+        node="{subject}",
+        condition="If writes to /etc/pve fail",
+    ),
+    pvefleet_step("Follow the runbook for a full disk", "pvefleet runbook.show disk-full --set node={subject}"),
+)

@@ -10,6 +10,7 @@ from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.nodes.health import node_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
+from pvefleet.cluster.nodes.write_failures import write_failure_findings
 from pvefleet.cluster.quorum.state import corosync_findings, quorum_findings, quorum_row
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
 from pvefleet.core.finding import Finding
@@ -129,6 +130,7 @@ def _underlying_findings(facts: ClusterFacts, members: Membership) -> list[Findi
         *unreachable_node_findings(facts, members),
         *corosync_findings(facts),
         *node_findings(facts),
+        *write_failure_findings(facts),
     ]
 
 

@@ -14,7 +14,9 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.host.services import UNIT_JOURNALS
+from pvefleet.facts.host.usage import ROOT_DISK
 from pvefleet.facts.isolation import ISOLATION
+from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.pve.ha import HA, HA_HISTORY
 from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.fleet.fleet import Fleet
@@ -33,7 +35,7 @@ _GUEST_SECTIONS = (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG)
 def ha_status(fleet: Fleet, text: str = ALL_GUESTS) -> HaReport:
     """Return the report of ``ha.status`` for the guests that the selector *text* selects."""
     selector = parse(text)
-    facts = fleet.facts(HA, HA_HISTORY, UNIT_JOURNALS, ISOLATION, *_GUEST_SECTIONS)
+    facts = fleet.facts(HA, HA_HISTORY, UNIT_JOURNALS, ISOLATION, ROOT_DISK, DATABASE_ERROR, *_GUEST_SECTIONS)
     report = ha_status_report(facts)
     return report if selector.text == ALL_GUESTS else limit_to_guests(report, facts, selector)
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
 from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
+from pvefleet.cluster.membership import is_standalone_host
 from pvefleet.core.advice import Fix, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -52,7 +53,8 @@ _UNBLOCK_FIRST = (remark(f"The CRM is blocked. Follow the fix of {NO_CRM_MASTER.
 def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterator[Finding]:
     """Yield findings for a missing master, disarmed HA, a stalled command queue and a timestamp in the future.
 
-    Without quorum the CRM cannot update its status, so an outdated status is not reported then.
+    Without quorum the CRM cannot update its status, so an outdated status is not reported then. A standalone node
+    is always quorate.
     """
     state = manager_state(view)
     master = view.manager.master_node if view.manager else None
@@ -60,7 +62,8 @@ def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterat
     queued = [f"queued CRM command: {line}" for line in queue.lines] if queue else []
     has_managed_resources = any(resource.state != "ignored" for resource in (view.resources or {}).values())
     stopped = is_disarmed_by_stopping(view)
-    if view.quorate and has_managed_resources and not stopped and state in (ManagerState.SILENT, ManagerState.NONE):
+    is_quorate = view.quorate or is_standalone_host(facts)
+    if is_quorate and has_managed_resources and not stopped and state in (ManagerState.SILENT, ManagerState.NONE):
         age = view.manager_age or 0.0
         message = "the cluster has no CRM master"
         if master:
@@ -72,7 +75,7 @@ def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterat
             fix = tuple(unblocking_steps(view, blocking))
             evidence += [_wrong_node_text(sid, node, view.services[sid].node) for sid, node in blocking.items()]
         yield NO_CRM_MASTER.finding(subject, message, [*evidence, *queued], fix=fix)
-    elif view.quorate and not stopped and queue and queue.changed_at is not None and queued and view.files:
+    elif is_quorate and not stopped and queue and queue.changed_at is not None and queued and view.files:
         age = view.files.clock - queue.changed_at
         if age > HA_STATUS_MAX_AGE:
             yield CRM_COMMANDS_NOT_PROCESSED.finding(
@@ -106,13 +109,9 @@ def lrm_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
             yield WATCHDOG_WITHOUT_QUORUM.finding(lrm.name, message, ["/run/watchdog-mux.active exists"])
         if row.maintenance not in (None, Maintenance.NO, Maintenance.LEAVING):
             yield _maintenance_finding(facts, lrm, row)
-        if (
-            view.has_resources
-            and view.quorate
-            and lrm.member
-            and lrm.quorate is not False
-            and not is_disarmed_by_stopping(view)
-        ):
+        is_quorate_member = view.quorate and lrm.member and lrm.quorate is not False
+        is_standalone = is_standalone_host(facts) and lrm.name == facts.nodes[0].name
+        if view.has_resources and (is_quorate_member or is_standalone) and not is_disarmed_by_stopping(view):
             fix = start_services_fix(facts, view, lrm)
             if lrm.name not in unread:
                 yield from _lrm_status_findings(lrm, row, fix if stopped_units(lrm, WATCHDOG_MUX, LRM) else ())
@@ -150,6 +149,11 @@ def _lrm_status_findings(lrm: HaNode, row: HaNodeRow, fix: Fix) -> Iterator[Find
     elif age > HA_STATUS_MAX_AGE:
         evidence = [f"last LRM status: {status.state}, mode {status.mode}", *unit_evidence, *resource_evidence]
         message = f"the LRM on {lrm.name} has not updated its status for {age:.0f} s"
+        # An LRM that was stopped cleanly has released the watchdog, which the CRM may still keep armed.
+        is_running = lrm.units is not None and lrm.units.lrm == "active"
+        if is_running and status.state != "wait_for_agent_lock" and lrm.watchdog and lrm.watchdog.armed:
+            finding_kind = LRM_UNRESPONSIVE
+            message += "; the HA watchdog is armed, so a reset is imminent"
         yield finding_kind.finding(lrm.name, message, evidence, fix=fix, affected=units)
     elif age < -DRIFT_SECONDS:
         message = f"the status timestamp of the LRM on {lrm.name} is {-age:.0f} s in the future"

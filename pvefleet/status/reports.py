@@ -15,6 +15,7 @@ from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.next_boot import kernel_findings
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.nodes.overload import is_unread_due_to_load
+from pvefleet.cluster.nodes.write_failures import write_failure_findings
 from pvefleet.cluster.quorum.config_consistency import agreed_config_version, running_config_version
 from pvefleet.cluster.quorum.qdevice import qdevice_row
 from pvefleet.cluster.quorum.state import is_quorum_tool_slow, quorum_row
@@ -120,6 +121,7 @@ def status_findings(
     replace *facts* for the findings about storages.
     """
     found = [*cluster_findings(facts, members), *pending_start_findings(facts), *run_findings(facts)]
+    found += write_failure_findings(facts)
     found += urgent_storage_findings(storage_facts or facts)
     found += _confirmed_storage_findings(storage_facts) if storage_facts else ()
     found += (*daemon_findings(facts), *stalled_daemon_findings(storage_facts or facts))

@@ -11,6 +11,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.host.services import STOPPED_DAEMONS, UNIT_JOURNALS
 from pvefleet.facts.host.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
 from pvefleet.facts.isolation import ISOLATION
+from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import REACH
 from pvefleet.facts.runs.held_run import RUNS
@@ -24,6 +25,6 @@ SERVICE_SECTIONS = (STOPPED_DAEMONS, UNIT_JOURNALS)
 STATUS_SECTIONS = (
     *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
     *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, HELD_GUESTS, MAPPED_DEVICES),
-    *(ACTIVE_RESTORE_TEST, TAKEOVERS),
+    *(ACTIVE_RESTORE_TEST, TAKEOVERS, DATABASE_ERROR),
 )
 """The sections that ``cluster.status`` always reads."""

@@ -30,3 +30,15 @@ def default_installation(transcript: str = "lvm-thin-healthy") -> World:
     world.ct(101, "pve01", output_of("lvm-thin-healthy", "cat /etc/pve/lxc/101.conf"), status="running")
     set_thin_pool(world, transcript)
     return world
+
+
+def journal_of(transcript: str, command: str) -> list[tuple[float, str, str]]:
+    """Return the time, program and message of each line that *command* printed in the format ``short-unix``."""
+    rows = (line.split(" ", 3) for line in output_of(transcript, command).splitlines())
+    return [(float(time), program.removesuffix(":"), message) for time, _, program, message in rows]
+
+
+def fail_database(world: World, node: str = "pve01", *, pid: int = 1052) -> None:
+    """Let *node* report the journal of a full root disk, in which pmxcfs has the PID 1052. Now it has *pid*."""
+    journal = output_of("root-disk-full", "journalctl -q -b -1")
+    world[node].overrides["pmxcfs-error"] = (0, f"pid {pid}\n{journal}", "")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pvefleet.cluster.nodes.write_failures import is_reset_by_full_disk, reset_warning
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
@@ -27,7 +28,7 @@ def disk_space_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each node with a read-only root disk, and one for each node that lacks space or inodes."""
     for node in facts.responding_nodes:
         yield from _read_only_findings(facts, node)
-        root = list(_root_problems(node))
+        root = [] if is_reset_by_full_disk(node) else list(_root_problems(node))
         full = {name: usage for name, usage in storage_usage(facts, node).items() if usage.share >= FULL_SHARE}
         for name in storages_with_thin_pool_finding(facts, node) | _preallocated_storages(facts, node):
             full.pop(name, None)
@@ -80,5 +81,5 @@ def _read_only_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Findin
     if root is not None and (options := root.options & _READ_ONLY_OPTIONS):
         at_risk = on_mount(facts, node, "/")
         evidence = [f"{root.device} ({root.type}) has the mount option {min(options)}", at_risk.evidence]
-        message = f"the root file system of {node.name} is read-only"
+        message = f"the root file system of {node.name} is read-only{reset_warning(node)}"
         yield ROOT_READ_ONLY.finding(node.name, message, evidence, affected=at_risk.vmids)

@@ -16,6 +16,7 @@ from pvefleet.diagnosis.reboot_cause.outage import Outage, matching
 from pvefleet.diagnosis.reboot_cause.report import Advice, Cause, Event, Verdict
 from pvefleet.diagnosis.reboot_cause.shutdown import shutdown_start
 from pvefleet.facts.host.kernel_messages import Fault
+from pvefleet.facts.pve import database_error
 
 _MUX_STATES = "watchdog (is about to expire|expired|was updated)|did not stop watchdog|exit watchdog-mux with active"
 _RESET_SECONDS = 40
@@ -24,6 +25,8 @@ _EXPIRY_SECONDS = 80
 """The reset follows the loss of an HA lock by 60 to 70 s."""
 _UNATTENDED_SECONDS = 70
 """A closed watchdog expires after 10 s if watchdog-mux configured it, and after 60 s with softdog's default."""
+_STALL_SECONDS = 90
+"""The watchdog expires 60 s after its last update. HA has outlived a fault that is much older."""
 _LINK = re.compile(r"host: (\d+) link: (\d+) is (down|up)")
 _GUEST_INTERFACE = re.compile(r"\b(tap|veth|fwbr|fwpr|fwln)\d|\bata\d|SATA")
 
@@ -116,6 +119,9 @@ def _reason_with_quorum(journal: Sequence[Event], expiry: Event) -> _Reason:
     recent = [event for event in journal if event.when >= expiry.when - 180]
     if "exit watchdog-mux" in expiry.message:
         return "watchdog-mux was stopped while HA was active", []
+    if errors := matching(recent, database_error.LOG_PATTERN, "pmxcfs"):
+        cause = "the root disk was full" if matching(errors, "disk is full") else "its database failed"
+        return f"pmxcfs rejected all writes because {cause}, so HA could not renew its lock", errors[:1]
     if stopped := matching(recent, r"Engine exiting|^corosync.service: Main process exited"):
         return "corosync stopped, so the node lost quorum", stopped[-1:]
     if failed := matching(recent, r"^pve-cluster.service: Main process exited", "systemd"):
@@ -123,7 +129,8 @@ def _reason_with_quorum(journal: Sequence[Event], expiry: Event) -> _Reason:
     if "did not stop" in expiry.message:
         killed = [event for event, _ in kernel_faults(recent, Fault.OOM_KILL)]
         return "an HA service crashed or was killed", killed[-1:]
-    if storage := kernel_faults(recent, *STORAGE_FAULTS, Fault.HUNG_TASK):
+    stalled = [event for event in recent if event.when >= expiry.when - _STALL_SECONDS]
+    if storage := kernel_faults(stalled, *STORAGE_FAULTS) or kernel_faults(recent, Fault.HUNG_TASK):
         return "an HA service stalled while the kernel reported storage errors or hung tasks", [storage[0][0]]
     slow = matching(recent, "loop take too long|=> lost_|was not scheduled for")
     return "an HA service stopped updating the watchdog, and corosync logged no quorum loss", slow[-2:]

@@ -15,6 +15,7 @@ from pvefleet.core.bmc import BmcLog
 from pvefleet.core.ipmi_sel import LIST_EVENTS, READ_CLOCK, parse_sel
 from pvefleet.diagnosis.reboot_cause.report import Event, Origin
 from pvefleet.facts.host.kernel_messages import KEYWORDS
+from pvefleet.facts.pve import database_error
 from pvefleet.facts.sources import Source, read_once
 
 SIGNIFICANT = (
@@ -24,7 +25,7 @@ SIGNIFICANT = (
     "|status change .*lost_|primary component|link: [0-9]+ is (down|up)|Token has not|processor failed|new membership"
     "|Retransmit List|was not scheduled for|Engine exiting|loop take too long|Link is Down|[Ll]ink [Dd]own"
     "|(corosync|pve-cluster|pve-ha-lrm|pve-ha-crm|watchdog-mux).service: Main process exited"
-    "|watchdog did not stop|^Watchdog driver "
+    f"|watchdog did not stop|^Watchdog driver |{database_error.LOG_PATTERN}"
 )
 """Messages that can explain the end of a boot, apart from the kernel's faults."""
 RESET_REASONS = "Previous system reset reason|BERT: Error records|Hardware Error"

@@ -15,7 +15,9 @@ from tests.findings.cases.case import Case, Fault
 from tests.findings.cases.common import check_findings, pve02_answers, storage_check_findings, three_nodes, with_guests
 from tests.support import boot_answers, disk_faults, host_network, kernel_faults
 from tests.support.host_storage import mount_share, with_share
+from tests.support.in_memory.state.default_usage import root_disk
 from tests.support.in_memory.world import World
+from tests.support.real_kernel import fail_database
 
 
 def check_findings_with_ha(world: World) -> Sequence[Finding]:
@@ -28,6 +30,11 @@ def host_storage_findings(world: World) -> Sequence[Finding]:
 
 def storage_status(row: str) -> Fault:
     return pve02_answers("room-storages", f"Name Type Status Total Used Available %\n{row}\n")
+
+
+def fill_root_disk_with_armed_watchdog(world: World) -> None:
+    world.armed.add("pve02")
+    world["pve02"].overrides["root-disk"] = root_disk(free=0)
 
 
 CASES = (
@@ -47,6 +54,8 @@ CASES = (
         three_nodes,
         pve02_answers("mounts", "mount 28 1 8:2 / / ro - ext4 /dev/sda2 ro\n"),
     ),
+    Case("STO-E-0008", host_storage_findings, three_nodes, fill_root_disk_with_armed_watchdog),
+    Case("PMX-E-0007", host_storage_findings, three_nodes, lambda world: fail_database(world, "pve02")),
     Case("STO-E-0004", host_storage_findings, with_share, lambda world: mount_share(world["pve02"])),
     Case(
         "STO-W-0005",

@@ -146,7 +146,7 @@ class DefaultAnswers:
     def _nothing(self, node: WorldNode) -> Answer:
         return 0, "", ""
 
-    _pool_faults = _pool_errors = _disk_health = _mdstat = _dm_status = _iscsi_sessions = _nothing
+    _pool_faults = _pool_errors = _disk_health = _mdstat = _dm_status = _iscsi_sessions = _pmxcfs_error = _nothing
 
     def _boot_records(self, node: WorldNode) -> Answer:
         return 0, "", ""
