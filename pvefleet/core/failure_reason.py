@@ -11,6 +11,8 @@ _ERROR = re.compile(r"ERROR: (?:migration aborted \(duration [0-9:]+\): )?(?!mig
 _DETAIL = re.compile(r"can't migrate local .+")
 """The line that a migration prints for each disk, before its final error refers the reader to the log."""
 _USAGE = re.compile(r"(?:qm|pct|pvesr|pvesm|pvecm|pvenode|ha-manager|vzdump) .*(?:<[a-z][^>]*>|\[OPTIONS\]).*")
+_LOCK_WAIT = frozenset({"trying to acquire lock...", "OK"})
+"""What a task prints while it waits for a lock. Its cleanup may do that after the error."""
 _ARCHIVE_DAMAGE = re.compile(
     r".+ : (?:Read|Decoding) error \([0-9]+\) : .+"
     r"|(?:gzip|lzop): .*(?:unexpected end of file|invalid compressed data|Checksum error).*"
@@ -48,5 +50,5 @@ def last_message(output: Sequence[str]) -> str:
     """Return the last non-empty line before any usage text, which follows the reason but does not explain it."""
     lines = [text for line in output if (text := _LINE_PREFIX.sub("", line.strip(), count=1))]
     usage = next((index for index, line in enumerate(lines) if line.lower().startswith("usage:")), len(lines))
-    messages = [line for line in lines[:usage] if not _USAGE.fullmatch(line)]
+    messages = [line for line in lines[:usage] if not _USAGE.fullmatch(line) and line not in _LOCK_WAIT]
     return (messages or lines or [""])[-1]

@@ -110,6 +110,8 @@ class CreateSnapshots(Procedure[Premise]):
         """Yield findings about the guests and the free space on their storages."""
         selection, subject = self.select_guests(facts), facts.cluster or "cluster"
         yield from unwritable_pool_findings(facts, map(disk_writes, selection.guests))
+        if label_of(self.snapshot) is None:
+            yield from snapshot_guests.incomplete_namesake_findings(selection.guests, self.snapshot)
         yield from snapshot_guests.selection_findings(facts, selection)
         unsupported, name_in_use = (
             self.unsupported_guests(facts, selection.guests),
@@ -149,11 +151,13 @@ class CreateSnapshots(Procedure[Premise]):
     def premise_of(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Premise:
         """Return the premise for *guests*, which may be empty. A generated name that is in use gets a suffix."""
         used_names = {snapshot.name for guest in guests if guest.conf for snapshot in guest.conf.snapshots}
+        name = self.snapshot if label_of(self.snapshot) is None else unique_name(self.snapshot, used_names)
+        conflicts = {**snapshot_guests.incomplete_namesakes(guests, name), **self._name_conflicts(facts, guests)}
         return Premise(
-            self.snapshot if label_of(self.snapshot) is None else unique_name(self.snapshot, used_names),
+            name,
             tuple(place_of(facts, guest) for guest in guests),
             tuple(guest.vmid for guest in guests if self.ram and can_save_ram(guest)),
-            tuple({**self._name_conflicts(facts, guests), **self.unsupported_guests(facts, guests)}.items()),
+            tuple({**conflicts, **self.unsupported_guests(facts, guests)}.items()),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

@@ -11,6 +11,7 @@ from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.guests import SNAPSHOT_INCOMPLETE
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import (
     GUESTS_HAVE_STALE_LOCK,
@@ -98,6 +99,22 @@ def name_conflict_findings(chosen: Iterable[Guest], name: str) -> Iterator[Findi
     yield from finding_for_guests(
         SNAPSHOT_NAME_TAKEN, name, f"these guests already have a snapshot named {name}:", found
     )
+
+
+def incomplete_namesakes(chosen: Iterable[Guest], name: str) -> dict[int, str]:
+    """Return the guests on which an interrupted task has left a snapshot called *name*, each with a message."""
+    return {
+        guest.vmid: f"guest {guest.vmid} has an incomplete snapshot named {name}, which must be deleted first"
+        for guest in chosen
+        if guest.conf and guest.has_running_task is False
+        if any(snapshot.name == name and snapshot.snapstate for snapshot in guest.conf.snapshots)
+    }
+
+
+def incomplete_namesake_findings(chosen: Iterable[Guest], name: str) -> Iterator[Finding]:
+    """Yield a finding for each of the :func:`incomplete_namesakes`. Proxmox VE refuses to use their name again."""
+    for vmid, message in incomplete_namesakes(chosen, name).items():
+        yield SNAPSHOT_INCOMPLETE.finding(f"{vmid}/{name}", message, guest=vmid, snapshot=name)
 
 
 def time_spread_note(facts: ClusterFacts, vmids: Collection[int], *, name: str, with_ram: Collection[int] = ()) -> str:

@@ -48,3 +48,9 @@ TIME = "2026-11-21 04:10:23"
 def test_failure_reason_is_the_output_line_that_states_the_cause(printed: str, reason: str) -> None:
     assert failure_reason(printed.splitlines()).startswith(reason)
     assert bool(failure_reason(printed.splitlines())) is bool(reason)
+
+
+def test_the_wait_for_a_lock_after_an_error_is_not_its_reason() -> None:
+    output = ["snapshot name 'cut' already used", "trying to acquire lock...", " OK"]
+
+    assert failure_reason(output) == "snapshot name 'cut' already used"
