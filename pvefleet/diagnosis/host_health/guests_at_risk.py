@@ -7,7 +7,7 @@ storage.cfg, the guests are unknown. Only a node's own guests count, not the rep
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from parsers.storage_cfg import Storage
@@ -104,20 +104,63 @@ def on_block_device(facts: ClusterFacts, node: NodeFacts, device: str) -> AtRisk
 
     This follows the device to its pools, volume groups and mounts, and finds guests to which it is passed through.
     """
-    name = device.rpartition("/")[2]
-    seen = node.get(BLOCK_DEVICES)
-    known = [part for disk in (seen.value or () if seen else ()) for part in disk.with_descendants()]
-    stack = [part for candidate in known if _is_named(candidate, name) for part in candidate.with_descendants()]
+    stack = _stack_on(node, device)
     if not stack:
         return _UNKNOWN
     result = _guests(facts, node, (), lambda path: any(_is_path_of(part, path) for part in stack))
     for pool in {part.pool for part in stack} - {""}:
         result |= on_pool(facts, node, pool)
-    for group in {_volume_group(part.name) for part in stack if part.type == "lvm"} - {""}:
-        result |= on_volume_group(facts, node, group)
+    if volumes := _storage_volumes(facts, node, stack):
+        users = tuple(vmid for vmid, _ in _users_of(facts, node, volumes))
+        result |= AtRisk(tuple(sorted({storage for storage, _ in volumes})), users)
+    elif not _is_single_volume(stack):
+        for group in {_volume_group(part.name) for part in stack if part.type == "lvm"} - {""}:
+            result |= on_volume_group(facts, node, group)
     for directory in {part.mount_point for part in stack if part.mount_point.startswith("/")}:
         result |= on_mount(facts, node, directory)
     return result
+
+
+def container_on(facts: ClusterFacts, node: NodeFacts, device: str) -> tuple[int, str] | None:
+    """Return the VMID of the container whose logical volume is *device*, with the option, such as ``rootfs``."""
+    users = _users_of(facts, node, _storage_volumes(facts, node, _stack_on(node, device)))
+    return next(((vmid, key) for vmid, key in users if key == "rootfs" or key.startswith("mp")), None)
+
+
+def _stack_on(node: NodeFacts, device: str) -> list[BlockDevice]:
+    """Return *device* and every device that is built on it."""
+    name = device.rpartition("/")[2]
+    seen = node.get(BLOCK_DEVICES)
+    known = [part for disk in (seen.value or () if seen else ()) for part in disk.with_descendants()]
+    return [part for candidate in known if _is_named(candidate, name) for part in candidate.with_descendants()]
+
+
+def _is_single_volume(stack: Sequence[BlockDevice]) -> bool:
+    """Check that *stack* is one logical volume, whose faults do not concern the rest of its volume group.
+
+    lsblk lists a thin volume once for each device of its pool. The names of a pool's own devices have a suffix.
+    """
+    is_one = len({part.name for part in stack}) == 1
+    return is_one and stack[0].type == "lvm" and not stack[0].name.endswith(("_tdata", "_tmeta", "-tpool"))
+
+
+def _storage_volumes(facts: ClusterFacts, node: NodeFacts, stack: Sequence[BlockDevice]) -> set[tuple[str, str]]:
+    """Return the storages and names under which the single logical volume in *stack* can be a guest's disk."""
+    match = _MAPPER_NAME.match(stack[0].name) if _is_single_volume(stack) else None
+    name = stack[0].name[match.end() :].replace("--", "-") if match else ""
+    if not name.startswith(("vm-", "base-")):
+        return set()
+    group = _volume_group(stack[0].name)
+    return {(storage.id, name) for storage in node_storages(facts, node) if storage.get("vgname") == group}
+
+
+def _users_of(facts: ClusterFacts, node: NodeFacts, volumes: Collection[tuple[str, str]]) -> Iterator[tuple[int, str]]:
+    """Yield the VMID and the option of each disk of the node's guests that is one of *volumes*."""
+    configs, wanted = replication_view(facts).configs, {f"{storage}:{name}" for storage, name in volumes}
+    for vmid, used in _disks_by_node(facts).get(node.name, []) if wanted else ():
+        for key, value in configs[vmid].options if used else ():
+            if is_volume(key) and first_volume(value) in wanted:
+                yield vmid, key
 
 
 def node_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:

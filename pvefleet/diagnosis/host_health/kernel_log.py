@@ -12,7 +12,13 @@ from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
-from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk, guest_label, on_block_device, running_guests
+from pvefleet.diagnosis.host_health.guests_at_risk import (
+    AtRisk,
+    container_on,
+    guest_label,
+    on_block_device,
+    running_guests,
+)
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.kernel_log import KERNEL_LOG, MAX_MESSAGES, MAX_REPEATS, KernelEvent
 from pvefleet.facts.host.kernel_messages import Fault
@@ -177,15 +183,16 @@ def _storage_findings(recent: _RecentFaults) -> Iterator[Finding]:
         disks = sorted((name for name in _names(errors) if name not in above), key=_is_controller)
         effects = [event for event in damaged if event.fault.name in above | {*disks}]
         effects += [event for event in hung if any(abs(event.age - error.age) <= _RELATED_SECONDS for error in errors)]
-        message = f"the kernel on {node.name} reported I/O errors on {listed(disks)}"
+        message = f"the kernel on {node.name} reported I/O errors on {_devices(recent, disks)}"
         more, device = [*_serial_numbers(node, disks), *_quotes(effects)], f"/dev/{disks[0]}"
         fix = kernel.FILESYSTEM_ERRORS.fix if disks[0].startswith(("dm-", "md", "zd", "rbd")) else ()
-        fix = _FIX_CONTROLLER if _is_controller(disks[0]) else fix
+        fix = _FIX_CONTROLLER if _is_controller(disks[0]) else _container_fix(recent, disks[0]) or fix
         yield recent.finding(kernel.DISK_ERRORS, message, errors, users(disks), more, fix, device=device)
         damaged, hung = ([event for event in events if event not in effects] for events in (damaged, hung))
     if devices := _names(damaged):
-        message = f"the kernel on {node.name} reported file system errors on {listed(devices)}"
-        yield recent.finding(kernel.FILESYSTEM_ERRORS, message, damaged, users(devices), device=f"/dev/{devices[0]}")
+        message = f"the kernel on {node.name} reported file system errors on {_devices(recent, devices)}"
+        fix, device = _container_fix(recent, devices[0]), f"/dev/{devices[0]}"
+        yield recent.finding(kernel.FILESYSTEM_ERRORS, message, damaged, users(devices), fix=fix, device=device)
     if hung:
         blocked = listed(list(dict.fromkeys(_blocked_process(facts, event) for event in hung)))
         still_blocked = _names([event for event in hung if event.is_still_blocked])
@@ -194,6 +201,26 @@ def _storage_findings(recent: _RecentFaults) -> Iterator[Finding]:
         at_risk = AtRisk(vmids=tuple(sorted(_vmids(hung))), is_complete=False)
         message = f"the kernel on {node.name} reported hung tasks: {blocked}"
         yield recent.finding(kernel.HUNG_TASKS, message, hung, at_risk, more)
+
+
+def _devices(recent: _RecentFaults, names: Sequence[str]) -> str:
+    """Return the devices as a list, in which the volume of a container reads ``dm-6 (rootfs of CT 101)``."""
+    volumes = ((name, container_on(recent.facts, recent.node, name)) for name in names)
+    return listed([f"{name} ({volume[1]} of CT {volume[0]})" if volume else name for name, volume in volumes])
+
+
+def _container_fix(recent: _RecentFaults, device: str) -> Fix:
+    """Return how to check the file system on *device* if it is a container's volume. pct needs it stopped."""
+    volume = container_on(recent.facts, recent.node, device)
+    if volume is None:
+        return ()
+    (vmid, key), node = volume, recent.node.name
+    return (
+        manual_step(f"Repair the storage first if it is full or failing, and save the data of CT {vmid}"),
+        pvefleet_step(f"Shut down CT {vmid}", f"pvefleet guest.shutdown {vmid}"),
+        native_step(f"Check its file system on {node}", f"pct fsck {vmid} --device {key}", node=node),
+        pvefleet_step(f"Start CT {vmid} again", f"pvefleet guest.start {vmid}"),
+    )
 
 
 def _repeated_ata_exceptions(recent: _RecentFaults) -> list[KernelEvent]:
