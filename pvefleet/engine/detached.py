@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pvefleet.engine.procedure import REFUSED, Command
+from pvefleet.engine.procedure import REFUSED, UNLIMITED, Command
 from pvefleet.engine.tasks_on_node import RUNNING
 from pvefleet.facts.runs.detached import FOLDER, UNIT
 
@@ -64,11 +64,12 @@ def start(
     """Return the command that starts *argv* as a detached task. It refuses if an earlier attempt is still running.
 
     *task* is the task's name on the node and consists of letters, digits and dashes. *stdin_prompt* names a secret that
-    the operator enters and that becomes the standard input.
+    the operator enters and that becomes the standard input. The task is stopped after *seconds*, unless UNLIMITED.
     """
     if any(argument.startswith("$") or "${" in argument or "$$" in argument for argument in argv):
         raise ValueError(f"systemd would change a word of {argv[0]}: it begins with $, or has $$ or ${{")
-    arguments = (task, f"{seconds:.0f}", "yes" if stdin_prompt else "no", _RUN, *argv)
+    limit = "infinity" if seconds == UNLIMITED else f"{seconds:.0f}"
+    arguments = (task, limit, "yes" if stdin_prompt else "no", _RUN, *argv)
     script_argv = ("/bin/sh", "-c", _START, "pvefleet-start", *arguments)
     return Command(
         node, script_argv, _START_SECONDS, note=note or " ".join(argv), may_refuse=True, stdin_prompt=stdin_prompt

@@ -31,7 +31,7 @@ Secrets = Mapping[str, str | Callable[[bool], bytes]]
 REFUSED = 75
 """Exit status (EX_TEMPFAIL) with which a pvefleet script reports that it made no change. Its last line says why."""
 UNLIMITED = 0.0
-"""The timeout of a queued command that copies data. It is never stopped, and its step detects a stall."""
+"""The timeout of a queued or detached command that copies data. It is never stopped, and its step detects a stall."""
 
 
 class NothingToDo(Refused):
@@ -149,7 +149,7 @@ class Step:
             ``parallel`` step, those of its node.
         done: checks for the step's own lasting effect, independent of events elsewhere. They alone decide a skip.
         timeout: seconds to wait for ``done`` and ``settled`` after acting.
-        transfers: the migrations, replications or restores that the step waits for. Their progress is shown, and
+        transfers: the operations, such as migrations, that the step waits for. Their progress is shown, and
             restarts ``timeout``.
         gate_transfers: the same for the gate and ``gate_timeout``.
         targets: the guests, snapshots and jobs that the commands act on. The engine checks their identity in the gate.

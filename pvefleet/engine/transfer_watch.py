@@ -84,9 +84,12 @@ class TransferWatch:
 
 
 def _stall_advice(node: str, transfer: Transfer) -> str:
-    if transfer.kind is TransferKind.MIGRATION:
-        path = f"/nodes/{transfer.attempt.split(':')[1]}/tasks/{transfer.attempt}"
-        return f"To cancel the migration of guest {transfer.vmid}, run on {node}: pvesh delete {shlex.quote(path)}"
+    if transfer.kind in (TransferKind.ROLLBACK, TransferKind.DELETION):
+        return f"Do not cancel the {transfer.kind}, because that leaves the disks partly changed; wait until it ends"
+    cancel = f"To cancel the {transfer.kind} of guest {transfer.vmid}, run on {node}:"
+    # A native task has its own session, and would outlive the script that has started it.
+    if transfer.task_path:
+        return f"{cancel} pvesh delete {shlex.quote(transfer.task_path)}"
     if transfer.kind is TransferKind.RESTORE:
-        return f"To cancel the restore of guest {transfer.vmid}, run on {node}: kill -- -{transfer.pid}"
+        return f"{cancel} kill -- -{transfer.pid}"
     return f"To list the job's processes, run on {node}: ps -f --ppid {transfer.pid}"

@@ -20,12 +20,14 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Access, Target
+from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.volumes import VOLUMES
@@ -428,6 +430,7 @@ def deletion_step(
         ),
         watch=(watch_queue(node),),
         timeout=TASK_SECONDS,
+        transfers=Transfers(TransferKind.DELETION, node, (vmid,)),
         diagnosis=guest_diagnosis((vmid,), lambda facts, guest: deletion_obstacles(facts, guest, (name,)).values()),
         leftovers=partial(_forced_deletion_repair, place=place, name=name),
     )

@@ -8,7 +8,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
-from pvefleet.engine.procedure import Command
+from pvefleet.engine.procedure import UNLIMITED, Command
 from pvefleet.facts.guests.replication import LOGS
 from pvefleet.guests.locks.removal import CONFIG_DIRECTORIES, UNLOCK_SCRIPT
 from pvefleet.guests.steps.guest_lanes import PROGRAMS, PlacedGuest
@@ -31,9 +31,8 @@ def queue_snapshot(place: PlacedGuest, name: str, options: Sequence[str], *, max
     guest's node.
     """
     native = (PROGRAMS[place.type], "snapshot", str(place.vmid), name, *options)
-    return _queue(
-        place, native, _CLEAN_UP_CREATION, (CONFIG_DIRECTORIES[place.type],), shlex.join(native), max_parallel
-    )
+    cleanup = _cleanup(_CLEAN_UP_CREATION, CONFIG_DIRECTORIES[place.type], *native)
+    return place.queue(native, max_parallel=max_parallel, on_failure=cleanup, note=shlex.join(native))
 
 
 def queue_deletion(
@@ -41,27 +40,14 @@ def queue_deletion(
 ) -> Command:
     """Return the command that queues the task which deletes a snapshot. *force* bypasses Proxmox VE's checks.
 
-    *jobs* are the IDs of the guest's replication jobs that the task may run if Proxmox VE requires that.
+    *jobs* are the IDs of the guest's replication jobs that the task may run if Proxmox VE requires that. The task has no
+    timeout, because merging a volume chain or wiping a volume takes time in proportion to the data.
     """
     native = (PROGRAMS[place.type], "delsnapshot", str(place.vmid), name, *(("--force", "1") if force else ()))
+    cleanup = _cleanup(_CLEAN_UP_DELETION, CONFIG_DIRECTORIES[place.type], " ".join(jobs), *native)
     # A plain join is enough: snapshot names need no quoting, and there may be thousands of them.
-    return _queue(
-        place,
-        native,
-        _CLEAN_UP_DELETION,
-        (CONFIG_DIRECTORIES[place.type], " ".join(jobs)),
-        " ".join(native),
-        max_parallel,
-    )
+    return place.queue(native, max_parallel=max_parallel, on_failure=cleanup, note=" ".join(native), seconds=UNLIMITED)
 
 
-def _queue(
-    place: PlacedGuest,
-    native: Sequence[str],
-    cleanup_script: str,
-    arguments: Sequence[str],
-    note: str,
-    max_parallel: int,
-) -> Command:
-    cleanup = ("/bin/sh", "-c", cleanup_script, "pvefleet-snapshot", *arguments, *native)
-    return place.queue(native, max_parallel=max_parallel, on_failure=cleanup, note=note)
+def _cleanup(script: str, *arguments: str) -> tuple[str, ...]:
+    return ("/bin/sh", "-c", script, "pvefleet-snapshot", *arguments)

@@ -22,14 +22,16 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import REFUSED, Command, Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import REFUSED, UNLIMITED, Command, Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Access, Target
+from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.replication import REPLICATION as REPLICATION_SECTION
+from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
@@ -268,7 +270,7 @@ class RollbackGuest(Procedure[Premise]):
             act=(
                 Command(node, probe, _PROBE_SECONDS, note=probe_note, may_refuse=True),
                 unlock_command(place, (_LOCK,), only_if="if an interrupted rollback has left its lock"),
-                detached.start(node, task, argv, seconds=TASK_SECONDS),
+                detached.start(node, task, argv, seconds=UNLIMITED),
             ),
             targets=(
                 Target(vmid, Access.DISCARDS, task="rollback"),
@@ -283,6 +285,7 @@ class RollbackGuest(Procedure[Premise]):
                 partial(current_parent_is, node=node, vmid=vmid, name=self.snapshot),
             ),
             timeout=TASK_SECONDS,
+            transfers=Transfers(TransferKind.ROLLBACK, node, (vmid,)),
             repair=(
                 remark(
                     f"Do not start {place.label} until a rollback has succeeded, because its disks may be inconsistent"

@@ -15,17 +15,20 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import UNLIMITED, Step
 from pvefleet.engine.settling import wait_state
 from pvefleet.engine.state_machine import Settle
-from pvefleet.engine.transfer_watch import STALL_SECONDS, migrations_from
+from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers, TransferWatch, migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.transfers import TRANSFERS
+from pvefleet.facts.guests.transfers import TRANSFERS, TransferKind
 from pvefleet.facts.section import Reads
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.migration.migrate_and_failback import Migrate
+from pvefleet.snapshots.delete_and_prune import DeleteSnapshots
+from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support.drain_stage import make_drain_world
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.real_kernel import default_installation
 from tests.support.transfers import migration_answer
 
 
@@ -99,3 +102,39 @@ def test_a_run_outlasts_its_timeout_only_while_migrations_advance(
     assert any("has made no progress" in step.why for step in report.steps) != advances
     moves = [step for lane in procedure.lanes(planned.premise) for step in lane.steps if step.id.startswith("move/")]
     assert all(step.act[0].queued.seconds == UNLIMITED for step in moves)
+
+
+@pytest.mark.parametrize(
+    ("kind", "task", "advice"),
+    [
+        (TransferKind.RESTORE, "vzrestore", "pvesh delete /nodes/pve02/tasks/UPID:pve02:"),
+        (TransferKind.ROLLBACK, "qmrollback", "Do not cancel the rollback"),
+        (TransferKind.DELETION, "qmdelsnapshot", "Do not cancel the snapshot deletion"),
+    ],
+)
+def test_a_stalled_native_task_is_never_ended_with_a_signal(kind: TransferKind, task: str, advice: str) -> None:
+    world, watch = World(2), TransferWatch(Transfers(kind, "pve02", (100,)))
+    answer = migration_answer((100, 1))[1].replace("migration", kind).replace("qmigrate", task)
+    world["pve02"].overrides["transfers"] = (0, answer, "")
+    watch.update(world.facts(TRANSFERS))
+
+    why = watch.explain_timeout("waiting", STALL_SECONDS)
+
+    assert advice in why
+    assert "kill" not in why
+
+
+def test_a_rollback_and_a_deletion_have_no_time_limit_on_the_node() -> None:
+    world = default_installation()
+    rollback, deletion = (
+        next(
+            step
+            for lane in planning.plan(procedure, world.facts(*procedure.reads), ()).lanes
+            for step in lane.steps
+            if step.transfers
+        )
+        for procedure in (RollbackGuest("101", "one", now=1), DeleteSnapshots(guests="101", snapshot="one"))
+    )
+
+    assert "infinity" in rollback.act[-1].argv
+    assert [command.queued.seconds for command in deletion.act if command.queued] == [UNLIMITED]

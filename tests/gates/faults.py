@@ -385,6 +385,10 @@ def task_locks_guest(state: State, vmid: int) -> None:
     state.world.task(_place(state, vmid)[0], "vzdump", vmid)
 
 
+def native_restore_is_running(state: State, node: str, vmid: int) -> None:
+    state.world.task(node, "qmrestore", vmid)
+
+
 def guest_gets_pci_device(state: State, vmid: int) -> None:
     _set_option(state, vmid, "hostpci0", "0000:01:00.0")
 

@@ -1,4 +1,4 @@
-"""The migrations, replications and restores that are running on a node, and how much work each has done.
+"""The running operations of a node whose duration depends on the data, and how much work each has done.
 
 A growing log proves nothing: a disk mirror and ``zfs send`` repeat their position every second. A silent log proves
 nothing either: ``tar`` and ``btrfs send`` print no progress. So both the position and the processes are read.
@@ -25,10 +25,11 @@ from pvefleet.node_runtime.programs import python_program
 _NAME = "transfers"
 _TASK_LOGS = "/var/log/pve/tasks"
 _PROGRAM = python_program("pvefleet.facts.guests.transfers_program", f"main{_TASK_LOGS, STATE, LOGS, FOLDER}")
+_TASK_TYPES = "(qmigrate|vzmigrate|(qm|vz)(rollback|delsnapshot))"
 # A node without a transfer does not start Python.
 _READ = f"""\
 set -- {FOLDER}/restore-*/log
-[ -e "$1" ] || grep -qsE '"pid"|:(q|vz)migrate:[^ ]*( [01])?$' {STATE} {_TASK_LOGS}/active || exit 0
+[ -e "$1" ] || grep -qsE '"pid"|:{_TASK_TYPES}:[^ ]*( [01])?$' {STATE} {_TASK_LOGS}/active || exit 0
 exec python3 -ISB -c {shlex.quote(_PROGRAM)}
 """
 
@@ -39,6 +40,8 @@ class TransferKind(StrEnum):
     MIGRATION = "migration"
     REPLICATION = "replication"
     RESTORE = "restore"
+    ROLLBACK = "rollback"
+    DELETION = "snapshot deletion"
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +49,7 @@ class Transfer:
     """One running transfer.
 
     Attributes:
-        attempt: differs from that of the guest's earlier transfers. For a migration, it is the UPID.
+        attempt: differs from that of the guest's earlier transfers. It is the UPID if there is a Proxmox VE task.
         position: a value that changes as long as data is copied.
         progress: None while no copy can be observed.
     """
@@ -57,6 +60,12 @@ class Transfer:
     pid: int
     position: Hashable
     progress: CopyProgress | None
+
+    @property
+    def task_path(self) -> str:
+        """The API path of the transfer's Proxmox VE task; empty if it has none."""
+        fields = self.attempt.split(":")
+        return f"/nodes/{fields[1]}/tasks/{self.attempt}" if fields[0] == "UPID" else ""
 
 
 def parse_transfers(answers: Answers) -> Seen[tuple[Transfer, ...]]:

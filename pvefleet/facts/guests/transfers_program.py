@@ -1,4 +1,4 @@
-"""Print one JSON line for each running migration, replication and restore. Runs on a node; standard library only."""
+"""Print one JSON line for each running transfer, such as a migration. Runs on a node; standard library only."""
 
 from __future__ import annotations
 
@@ -12,6 +12,9 @@ _STATE, _PARENT, _USER_TICKS, _SYSTEM_TICKS, _START = 0, 1, 11, 12, 19
 """Fields of /proc/PID/stat, counted from the one after the name."""
 IO_UNIT, _CPU_UNIT = 64 * 2**20, 60
 """Work is counted in these bytes and seconds. A stalled task, which only polls and logs, needs hours for one unit."""
+
+_TASK_KINDS = {"migrate": "migration", "rollback": "rollback", "delsnapshot": "snapshot deletion", "restore": "restore"}
+"""The kind of each type of Proxmox VE task, without its prefix ``qm``, ``q`` or ``vz``."""
 
 _Found = Iterator[tuple[str, str, str, str, Path]]
 """The kind, the VMID, an ID of the attempt, the PID and the log of each transfer."""
@@ -87,13 +90,14 @@ def _open_file(pid: str, descriptor: int) -> str:
         return ""
 
 
-def _migrations(processes: _Processes, logs: Path) -> _Found:
+def _native_tasks(processes: _Processes, logs: Path) -> _Found:
     for line in _read(logs / "active").splitlines():
         upid = line.partition(" ")[0]
         match upid.split(":"):
-            case ["UPID", _, pid, start, time, "qmigrate" | "vzmigrate", vmid, *_]:
-                if processes.is_alive(int(pid, 16), int(start, 16)):
-                    yield "migration", vmid, upid, str(int(pid, 16)), logs / time[-1] / upid
+            case ["UPID", _, pid, start, time, task_type, vmid, *_] if vmid.isdecimal():
+                kind = _TASK_KINDS.get("migrate" if task_type == "qmigrate" else task_type[2:])
+                if kind and processes.is_alive(int(pid, 16), int(start, 16)):
+                    yield kind, vmid, upid, str(int(pid, 16)), logs / time[-1] / upid
 
 
 def _replications(processes: _Processes, state: Path, logs: Path) -> _Found:
@@ -104,22 +108,28 @@ def _replications(processes: _Processes, state: Path, logs: Path) -> _Found:
                 yield "replication", vmid, str(job.get("last_try")), str(job["pid"]), log
 
 
-def _restores(processes: _Processes, queue: Path) -> _Found:
-    """Find each queued restore that has started. Its process is the queue's child that writes to its log."""
+def _restores(processes: _Processes, queue: Path, upids: Mapping[str, str]) -> _Found:
+    """Find each queued restore that has started. Its process is the queue's child that writes to its log.
+
+    *upids* has the native restore task of each VMID. There is none while the script only prepares or verifies.
+    """
     for log in queue.resolve().glob("restore-[0-9]*/log"):
         worker = _read(log.with_name("stat")).partition(" ")[0]
         for pid in processes.children.get(worker, ()):
             if str(log) in (_open_file(pid, 1), _open_file(pid, 2)):
-                yield "restore", log.parent.name.partition("-")[2], pid, pid, log
+                vmid = log.parent.name.partition("-")[2]
+                yield "restore", vmid, upids.get(vmid, pid), pid, log
 
 
 def main(task_logs: str, replication_state: str, replication_logs: str, queue: str) -> None:
     """Print the transfers that these files and directories record."""
     processes = _Processes()
+    tasks = list(_native_tasks(processes, Path(task_logs)))
+    restore_upids = {vmid: upid for kind, vmid, upid, _, _ in tasks if kind == "restore"}
     for kind, vmid, attempt, pid, log in (
-        *_migrations(processes, Path(task_logs)),
+        *(task for task in tasks if task[0] != "restore"),
         *_replications(processes, Path(replication_state), Path(replication_logs)),
-        *_restores(processes, Path(queue)),
+        *_restores(processes, Path(queue), restore_upids),
     ):
         # The log of a replication is buffered, so its last line may be incomplete.
         lines = _read(log, _TAIL_BYTES).replace("\r", "\n").split("\n")[:-1]

@@ -63,12 +63,20 @@ class PlacedGuest:
         queued = Queued(self.task, UNLIMITED, max_parallel, revocable=True)
         return replace(self.command("migrate", *arguments, max_parallel=max_parallel), queued=queued)
 
-    def queue(self, argv: Sequence[str], *, max_parallel: int, on_failure: Sequence[str], note: str) -> Command:
+    def queue(
+        self,
+        argv: Sequence[str],
+        *,
+        max_parallel: int,
+        on_failure: Sequence[str],
+        note: str,
+        seconds: float = TASK_SECONDS,
+    ) -> Command:
         """Return *argv* as the guest's background task, which does not start if the run is paused first.
 
-        The plan shows *note* in place of *argv*. *on_failure* becomes ``on_failure`` of :class:`Queued`.
+        The plan shows *note* in place of *argv*. *on_failure* and *seconds* are those of :class:`Queued`.
         """
-        queued = Queued(self.task, TASK_SECONDS, max_parallel, revocable=True, on_failure=tuple(on_failure))
+        queued = Queued(self.task, seconds, max_parallel, revocable=True, on_failure=tuple(on_failure))
         return Command(self.node, tuple(argv), BEGIN_SECONDS, note=note, queued=queued)
 
     def lane(self, steps: Sequence[Step], limits: Limits, *, ahead: int = _QUEUE_AHEAD) -> Lane:

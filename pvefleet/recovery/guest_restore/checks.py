@@ -20,6 +20,7 @@ from pvefleet.core.copy_progress import describe_progress
 from pvefleet.core.failure_reason import is_archive_damage
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guests.steps import gates
@@ -160,4 +161,20 @@ def volumes_are_renamed(facts: ClusterFacts, *, volumes: Sequence[OldVolume], ba
         if (volume.aside in pool.datasets) == back:
             current, wanted = (volume.aside, volume.dataset) if back else (volume.dataset, volume.aside)
             return unmet(f"ZFS volume {current} on {volume.node} has not been renamed to {wanted}")
+    return MET
+
+
+def no_native_restore_runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+    """Check that no Proxmox VE task is restoring *vmid* on *node*. *facts* must hold GUEST_MARKS.
+
+    Such a task can outlive the script that started it. When it fails, it deletes the configuration and the volumes of
+    the VMID by name, whichever guest they belong to by then.
+    """
+    owner = facts.responding_node(node)
+    marks = owner.get(GUEST_MARKS) if owner else None
+    if marks is None or marks.tasks.value is None:
+        return unmet(f"the running tasks on {node} could not be read")
+    for task in marks.tasks.value:
+        if task.upid.type in ("qmrestore", "vzrestore") and task.upid.id == str(vmid):
+            return unmet(f"the Proxmox VE task that restores guest {vmid} is still running on {node}")
     return MET

@@ -147,6 +147,9 @@ class _GuestSteps:
     def _idle(self) -> Check:
         return partial(detached_tasks.is_not_running, node=self.guest.node, task=self.commands.task)
 
+    def _no_native_restore(self) -> Check:
+        return partial(checks.no_native_restore_runs, node=self.guest.node, vmid=self.guest.vmid)
+
     def _owned_by(self, *nodes: str) -> Check:
         return partial(checks.is_owned_by, vmid=self.guest.vmid, nodes=nodes)
 
@@ -282,8 +285,9 @@ class _GuestSteps:
         # Without a step of its own for that, the restore sets the original aside.
         original = (Target(guest.vmid, Access.DISCARDS),) if guest.old and not guest.has_aside_step else ()
         targets = (*original, Target(guest.vmid, Access.CREATES))
-        no_task, marks = self._original_is_idle() if original else ((), Reads())
-        return replace(step, gate=(*gate, *no_task), gate_reads=hold.READS | marks | {GUESTS}, act=act, targets=targets)
+        no_task = self._original_is_idle()[0] if original else ()
+        gate = (*gate, self._no_native_restore(), *no_task)
+        return replace(step, gate=gate, gate_reads=hold.READS | {GUESTS, GUEST_MARKS}, act=act, targets=targets)
 
     def _put_back(self) -> Step:
         guest = self.guest
@@ -292,7 +296,8 @@ class _GuestSteps:
             id=f"undo-aside/{guest.vmid}",
             title=f"put back the previous state of {guest.label}",
             reads=Reads({ZFS} if guest.volumes else ()),
-            gate=(self._writable(), self._idle(), self._owned_by("", guest.node, owner)),
+            gate=(self._writable(), self._idle(), self._no_native_restore(), self._owned_by("", guest.node, owner)),
+            gate_reads=frozenset({GUEST_MARKS}),
             gate_timeout=_GATE_TIMEOUT,
             act=tuple(self.commands.put_back()),
             targets=(Target(guest.vmid, Access.CREATES),),

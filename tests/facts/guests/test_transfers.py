@@ -46,10 +46,17 @@ def read_transfers(root: Path) -> tuple[Transfer, ...]:
     return transfers
 
 
+TASK_TYPES = {
+    TransferKind.MIGRATION: "vzmigrate",
+    TransferKind.ROLLBACK: "qmrollback",
+    TransferKind.DELETION: "vzdelsnapshot",
+}
+
+
 def register(root: Path, kind: TransferKind, pid: int, log: Path) -> None:
     start = int(Path(f"/proc/{pid}/stat").read_text().split()[21])
-    if kind is TransferKind.MIGRATION:
-        upid = f"UPID:pve01:{pid:08X}:{start:08X}:6B01211B:vzmigrate:100:root@pam:"
+    if kind in TASK_TYPES:
+        upid = f"UPID:pve01:{pid:08X}:{start:08X}:6B01211B:{TASK_TYPES[kind]}:100:root@pam:"
         (root / "active").write_text(f"{upid} 0\n")
         destination = root / "B" / upid
     elif kind is TransferKind.REPLICATION:
@@ -85,3 +92,19 @@ def test_a_silent_copy_is_progress_and_a_repeated_log_line_is_not(tmp_path: Path
     assert (first.kind, first.vmid, first.progress and first.progress.text) == (kind, 100, "vm-100-disk-0 25%, 1.5 GiB")
     assert first.position == stalled.position != advanced.position
     assert read_transfers(tmp_path) == ()
+
+
+@pytest.mark.slow
+def test_a_restore_has_the_path_of_its_native_task_while_that_task_runs(tmp_path: Path) -> None:
+    with (
+        (tmp_path / "log").open("a") as log,
+        subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=log) as script,
+    ):
+        register(tmp_path, TransferKind.RESTORE, script.pid, tmp_path / "log")
+        (preparing,) = read_transfers(tmp_path)
+        start = int(Path(f"/proc/{script.pid}/stat").read_text().split()[21])
+        upid = f"UPID:pve01:{script.pid:08X}:{start:08X}:6B01211B:vzrestore:100:root@pam:"
+        (tmp_path / "active").write_text(f"{upid} 0\n")
+        (restoring,) = read_transfers(tmp_path)
+
+    assert (preparing.task_path, restoring.task_path) == ("", f"/nodes/pve01/tasks/{upid}")
