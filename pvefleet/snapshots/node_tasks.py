@@ -40,8 +40,8 @@ def queue_deletion(
 ) -> Command:
     """Return the command that queues the task which deletes a snapshot. *force* bypasses Proxmox VE's checks.
 
-    *jobs* are the IDs of the guest's replication jobs that the task may run if Proxmox VE requires that. The task has no
-    timeout, because merging a volume chain or wiping a volume takes time in proportion to the data.
+    *jobs* are the IDs of the guest's replication jobs that the task may run if Proxmox VE requires that. The task
+    has no timeout, because merging a volume chain or wiping a volume takes time in proportion to the data.
     """
     native = (PROGRAMS[place.type], "delsnapshot", str(place.vmid), name, *(("--force", "1") if force else ()))
     cleanup = _cleanup(_CLEAN_UP_DELETION, CONFIG_DIRECTORIES[place.type], " ".join(jobs), *native)

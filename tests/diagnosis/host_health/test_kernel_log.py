@@ -159,7 +159,11 @@ def test_a_node_without_free_memory_is_blamed_instead_of_its_container_and_its_s
     ("message", "times", "expected"),
     [
         ("mpt3sas_cm0: SAS host is non-operational !!!!", 1, "I/O errors on mpt3sas_cm0"),
-        ("Buffer I/O error on dev dm-3, logical block 9255, lost async page write", 1, "I/O errors on dm-3"),
+        (
+            "Buffer I/O error on dev dm-3, logical block 9255, lost async page write",
+            1,
+            "I/O errors on dm-3 (rootfs of CT 101)",
+        ),
         ("ata3.00: exception Emask 0x10 SAct 0x0 SErr 0x90202 action 0xe frozen", 10, "I/O errors on ata3"),
         ("igc 0000:02:00.0 enp2s0: PCIe link lost, device now detached", 1, "enp2s0 of pve01 stopped transmitting"),
     ],
