@@ -229,6 +229,32 @@ class TestRoutesThroughPeers:
         assert node.via == "10.77.0.1:22 via pve02"
         assert peer_server.logins == 1
 
+    def test_a_rejected_login_is_not_repeated_through_a_peer_when_sshd_blocks_the_workstation(self, site: Site) -> None:
+        direct, through_peer = site.server("pve01", login="reject"), site.server("pve01", login="reject")
+        peer_server = site.server("pve02", forwards={(LINK.host, LINK.port): through_peer.endpoint})
+        entry = site.entry("pve01", direct.endpoint, links=(LINK.host,))
+        node, peer = site.connect(entry, site.entry("pve02", peer_server.endpoint))
+        timed_login(peer)
+        assert login_error(node)[0].reason is Reason.AUTH_REJECTED
+
+        direct.behaviour.greeting = "close"
+        assert [login_error(node)[0].reason for _ in range(2)] == [Reason.CLOSED] * 2
+        assert through_peer.peak_concurrent_logins == 0
+
+        direct.behaviour.greeting, direct.behaviour.login = through_peer.behaviour.greeting, "accept"
+        timed_login(node)
+
+    def test_a_node_that_is_only_reachable_through_a_peer_is_tried_again_after_a_rejection(self, site: Site) -> None:
+        target = site.server("pve01", login="reject")
+        peer_server = site.server("pve02", forwards={(LINK.host, LINK.port): target.endpoint})
+        cut_off = site.entry("pve01", closed_port(), links=(LINK.host,))
+        node, _ = site.connect(cut_off, site.entry("pve02", peer_server.endpoint))
+        assert login_error(node)[0].reason is Reason.AUTH_REJECTED
+
+        target.behaviour.login = "accept"
+        timed_login(node)
+        assert node.via == "10.77.0.1:22 via pve02"
+
     def test_peer_is_connected_on_demand_to_reach_a_node_and_closed_with_that_node(self, site: Site) -> None:
         target = site.server("pve01")
         peer_server = site.server("pve02", forwards={(LINK.host, LINK.port): target.endpoint})

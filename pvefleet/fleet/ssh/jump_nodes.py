@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Generic, Protocol, TypeVar
 
+from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.inventory import NodeEntry
 
 MAX_JUMP_NODES = 2
@@ -58,6 +59,29 @@ class JumpNodes(Generic[Connection]):
 
     def _peers_of(self, entry: NodeEntry) -> list[JumpNode[Connection]]:
         return [peer for peer in self._peers if peer.entry.cluster == entry.cluster and peer.name != entry.name]
+
+
+class RejectedKey:
+    """Remembers that a node has rejected the key on one of its own addresses, so that no peer repeats that login.
+
+    After some failed logins, sshd closes all connections from their source for a while. Through a peer, the login would
+    fail as well, and sshd would then block that peer.
+    """
+
+    def __init__(self) -> None:
+        self._is_remembered = self._took_detour = False
+
+    def allows_detour(self) -> bool:
+        """Return whether the current attempt may use routes through peers. Call it only when they are needed."""
+        self._took_detour = not self._is_remembered
+        return self._took_detour
+
+    def record(self, error: NodeError | None) -> None:
+        """Record how an attempt has ended. Only a closed connection leaves the memory unchanged."""
+        reason = error.reason if isinstance(error, Unreachable) else None
+        if reason is not UnreachableReason.CLOSED:
+            self._is_remembered = reason is UnreachableReason.AUTH_REJECTED and not self._took_detour
+        self._took_detour = False
 
 
 def start_connecting(peers: Sequence[JumpNode[object]]) -> bool:

@@ -19,6 +19,7 @@ from pvefleet.fleet.ssh.dial import Deadline
 from pvefleet.fleet.ssh.errors import run_failure
 from pvefleet.fleet.ssh.failures import TIMEOUT_FAILURES, CommandErrors, LoginStage, unreachable
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError
+from pvefleet.fleet.ssh.jump_nodes import RejectedKey
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
 from pvefleet.fleet.ssh.remote_command import MAX_SESSIONS, SUDO_CHECK, SUDO_SECONDS, RemoteCommand, prepare_command
 from pvefleet.fleet.ssh.route_race import Route, log_in
@@ -63,6 +64,7 @@ class SshNode:
         self._connection: NodeConnection | None = None
         self._finished_attempts = 0
         self._failure: NodeError | None = None
+        self._rejected_key = RejectedKey()
         self._closed = False
         self._may_sudo = sudo and entry.user != "root"
         self._by_sudo = False
@@ -165,6 +167,7 @@ class SshNode:
             self._failure = error
             raise
         finally:
+            self._rejected_key.record(self._failure)
             self._finished_attempts += 1
             self.connecting = False
         if self._closed:
@@ -186,7 +189,7 @@ class SshNode:
     def _detours(self) -> tuple[Route, ...] | None:
         """Return routes through peers. The node now waits for its peers, so they must stop waiting for it."""
         self.connecting = False
-        return self._finder.detours(self.entry)
+        return self._finder.detours(self.entry) if self._rejected_key.allows_detour() else None
 
     def _command_failure(
         self, connection: NodeConnection, program: str, error: BaseException, seconds: float

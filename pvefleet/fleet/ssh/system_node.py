@@ -19,7 +19,7 @@ from pvefleet.fleet.child_process import ChildProcess
 from pvefleet.fleet.debug_log import call_logged, log_action, run_logged
 from pvefleet.fleet.local_failure import cannot_start
 from pvefleet.fleet.ssh.failures import CommandErrors
-from pvefleet.fleet.ssh.jump_nodes import MAX_DETOURS, MAX_JUMP_NODES, JumpNodes, start_connecting
+from pvefleet.fleet.ssh.jump_nodes import MAX_DETOURS, MAX_JUMP_NODES, JumpNodes, RejectedKey, start_connecting
 from pvefleet.fleet.ssh.known_hosts import KnownHosts, read
 from pvefleet.fleet.ssh.master import SshMaster, SshRoute
 from pvefleet.fleet.ssh.openssh import Hop, check_master_argv, via_master_argv
@@ -73,6 +73,7 @@ class SystemSshNode:
         self._running: list[object] = []
         self._master: SshMaster | None = None
         self._failure: NodeError | None = None
+        self._rejected_key = RejectedKey()
         self._unreported: NodeError | None = None
         self._closed = False
         self._sudo = sudo
@@ -176,7 +177,9 @@ class SystemSshNode:
             )
         except NodeError as error:
             self._failure = error
+            self._rejected_key.record(error)
             raise
+        self._rejected_key.record(None)
         self.via, self._by_sudo = master.via, False
         if self._closed:
             self._drop(master)
@@ -194,6 +197,8 @@ class SystemSshNode:
     def _detours(self) -> tuple[SshRoute, ...] | None:
         """Return routes through peers. The node now waits for its peers, so they must stop waiting for it."""
         self.connecting = False
+        if not self._rejected_key.allows_detour():
+            return None
         return self._peers.detours(self.entry, direct_routes(self.entry, self._inventory)[0].hops[-1])
 
     def _run_via_master(
