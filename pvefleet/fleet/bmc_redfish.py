@@ -285,6 +285,8 @@ class _PinnedConnection(http.client.HTTPSConnection):
 
     def __init__(self, entry: BmcEntry, seconds: float) -> None:
         context = ssl.create_default_context(cafile=None if entry.cafile is None else str(entry.cafile))
+        # Python 3.13 enables this flag, which rejects many private CAs that curl accepts.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if entry.fingerprint:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

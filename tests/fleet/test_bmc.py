@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import socket
 import ssl
+import subprocess
 import sys
 import threading
 import time
@@ -74,6 +75,27 @@ class TestRedfish:
         self, machine: NodeWithBmc, certificate: Path
     ) -> None:
         assert machine.bmc(fingerprint="", cafile=certificate).status().power is Power.ON
+
+    def test_redfish_trusts_a_cafile_without_the_extensions_that_python_3_13_requires(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        plain, create = tmp_path / "plain.pem", ssl.create_default_context
+        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj"
+        (ca := tmp_path / "ca.pem").write_bytes(subprocess.check_output([*request.split(), "/CN=CA"]))
+        extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
+        plain.write_bytes(subprocess.check_output([*request.split(), "/CN=BMC", "-CA", str(ca), *extensions]))
+
+        def create_strict(*, cafile: str | None = None) -> ssl.SSLContext:
+            context = create(cafile=cafile)
+            context.verify_flags |= ssl.VERIFY_X509_STRICT
+            return context
+
+        monkeypatch.setattr(ssl, "create_default_context", create_strict)
+        machine = NodeWithBmc(plain)
+        try:
+            assert machine.bmc(fingerprint="", cafile=ca).status().power is machine.bmc().status().power
+        finally:
+            machine.service.stop()
 
     @pytest.mark.parametrize("changes", [{"fingerprint": "00" * 32}, {"fingerprint": ""}])
     def test_no_redfish_request_is_sent_to_a_bmc_with_an_untrusted_certificate(
