@@ -171,7 +171,8 @@ def test_printed_site_lost_runbook_maps_vmid_storage_and_bridge_and_sets_onboot_
     page = Sites().printed("site-lost", "new_vmids=103=203")
 
     assert lines(page, "create 203")[0].endswith(
-        f"--vmid 103 | grep -o '^\\S*:backup/\\S*' | sort | tail -n 1) && pvesm extractconfig \"$a\" | grep -qF "
+        f"--vmid 103 | grep -v ' backup *1 ' "
+        f"| grep -o '^\\S*:backup/\\S*' | sort | tail -n 1) && pvesm extractconfig \"$a\" | grep -qF "
         f'{uuid(103)} && qm create 203 --archive "$a" --storage tank --onboot 0 '
         "--net0 virtio=BC:24:11:00:01:03,bridge=vmbr1"
     )
