@@ -91,7 +91,8 @@ KEY_NOT_EXPORTED = Kind(
     "the encryption key of a backup storage has never been exported",
     "The key is stored in /etc/pve/priv/storage, so it is lost with the cluster, and without it no backup on that "
     "storage can be restored. Only a download with secrets contains the key. If you keep a copy elsewhere, such as a "
-    "paper key, waive this finding.",
+    "paper key, waive this finding. The same applies if the storage has a master-pubkey and you keep its private key "
+    "elsewhere: each backup then holds a copy of the key, which that private key decrypts.",
     pvefleet_step(
         "Download the key, and keep the file and its passphrase outside the cluster",
         "pvefleet cluster.backup --to ~/pve-backups --with-secrets",

@@ -33,10 +33,15 @@ KEY_MISSING = Kind(
     "GRS-E-0004",
     "the encryption key of the backup is missing",
     "The backup is encrypted, and the storage has no key or a different one. Without the key, the backup cannot be "
-    "restored.",
+    "restored. If the storage had a master-pubkey, the backup holds a copy of the key, which the private master key "
+    "decrypts.",
     manual_step(
         "copy the key to that file from your export, or from a cluster backup with secrets",
         condition="Only if {file} does not exist",
+    ),
+    manual_step(
+        "recover the key from the backup with the private master key, as the Proxmox Backup Server manual describes",
+        condition="If no copy of the key is left, but the storage had a master-pubkey",
     ),
     pvefleet_step("Then check the backups", "pvefleet guest.backups {subject}"),
 )
