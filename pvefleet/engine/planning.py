@@ -26,8 +26,7 @@ from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritic
 from pvefleet.engine.run_context import Clock
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_in
-from pvefleet.facts.pve.database_error import DATABASE_ERROR
-from pvefleet.facts.runs.storage import RUN_STORAGE
+from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.facts.section import Reads
 from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD, UNREPLICATED_DATA
 from pvefleet.findings.guests import IMPORT_PENDING
@@ -66,7 +65,7 @@ class Planned:
 
 def plan_reads(procedure: Procedure[Any]) -> Reads:
     """Return what to poll for a plan of *procedure*. Such a poll always includes the corosync membership."""
-    return procedure.reads | {RUN_STORAGE, DATABASE_ERROR}
+    return procedure.reads | PLAN_SECTIONS
 
 
 def accepts_for(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> tuple[Accept, ...]:

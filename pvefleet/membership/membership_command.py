@@ -18,7 +18,7 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.evidence.command import parse_off_statements
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.runs.storage import RUN_STORAGE
+from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.membership.candidates import select_candidates, with_default_link
 from pvefleet.membership.create import CreateCluster
@@ -37,7 +37,7 @@ def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> 
             hint=f"list the node under the cluster that you want to create: move it to [clusters.{name}.nodes]",
         )
     chosen = select_candidates((target,), addresses, votes=_parse_votes(votes, minimum=1))
-    polled = start_poll(fleet, CreateCluster.reads | {RUN_STORAGE})()
+    polled = start_poll(fleet, CreateCluster.reads | PLAN_SECTIONS)()
     (founder,) = with_default_link(polled.facts, chosen)
     return ProcedureWithFacts(CreateCluster(founder), polled)
 
@@ -58,7 +58,7 @@ def join(
     if fingerprint and transport != Transport.API:
         raise UsageError("--fingerprint applies only to a join through the API", hint="add --transport api")
     require_cluster(fleet, to)
-    polled = start_poll(fleet, JoinCluster.reads | {RUN_STORAGE})()
+    polled = start_poll(fleet, JoinCluster.reads | PLAN_SECTIONS)()
     if cluster_conf(polled.facts) is None:
         raise _no_cluster_error(fleet, polled.facts)
     # Ignore nodes in hosts.toml that have not joined yet and are not targets of this run.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from pvefleet.app.polling import start_poll
 from pvefleet.core.errors import UsageError
-from pvefleet.facts.runs.storage import RUN_STORAGE
+from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.selector import parse
 from pvefleet.guests.steps.guest_lanes import Limits
@@ -35,7 +35,7 @@ _RULES = ("last", "hourly", "daily", "weekly", "monthly")
 
 def create(fleet: Fleet, guests: str, name: str, *, label: str, wait: str, **options: Any) -> ProcedureWithFacts:
     """Return the procedure of ``snapshot.create``. *options* are fields of :class:`CreateSnapshots`."""
-    wait_for_facts = start_poll(fleet, CreateSnapshots.reads | {RUN_STORAGE})
+    wait_for_facts = start_poll(fleet, CreateSnapshots.reads | PLAN_SECTIONS)
 
     # Imported here, so that the import overlaps with the poll.
     from pvefleet.app.change import ProcedureWithFacts as Informed

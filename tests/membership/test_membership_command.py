@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.app.change import ProcedureWithFacts
 from pvefleet.core.errors import Refused
-from pvefleet.facts.runs.storage import RUN_STORAGE
+from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.membership import membership_command as membership
 from pvefleet.membership.create import CreateCluster
@@ -83,5 +83,5 @@ def test_create_and_join_commands_poll_exactly_the_sections_their_procedures_rea
 
     created = membership.create(fleet_of(new, "pve01"), "lab", addresses=(), votes="1")
 
-    assert created.poll.sections == CreateCluster.reads | {RUN_STORAGE}
-    assert join(fleet_of(world, "pve03")).poll.sections == JoinCluster.reads | {RUN_STORAGE}
+    assert created.poll.sections == CreateCluster.reads | PLAN_SECTIONS
+    assert join(fleet_of(world, "pve03")).poll.sections == JoinCluster.reads | PLAN_SECTIONS
