@@ -21,6 +21,7 @@ from pvefleet.ha.what_if_report import GuestForecast
 from pvefleet.runbooks.drill_providers import StorageLoss
 from pvefleet.runbooks.drill_report import DrillMethod, GuestDrill
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
+from pvefleet.storage.types import is_sharing_unknown
 
 
 def configured_recoveries(
@@ -58,8 +59,12 @@ def _why_unknown(facts: ClusterFacts, needs: Needs) -> str:
     }
     if unread := [name for name, content in files.items() if content is None]:
         return f"{unread[0]} could not be read"
-    undefined = sorted(needs.storages.difference(view.storages or ()))
-    return f"storage {undefined[0]} is not defined in storage.cfg" if undefined else ""
+    storages = view.storages or {}
+    if undefined := sorted(needs.storages.difference(storages)):
+        return f"storage {undefined[0]} is not defined in storage.cfg"
+    if unknown := sorted(name for name in needs.storages if is_sharing_unknown(storages[name])):
+        return f"it is unknown whether storage {unknown[0]} is shared"
+    return ""
 
 
 def _moved_row(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -109,6 +111,17 @@ def test_offline_drill_promises_no_recovery_that_needs_the_lost_node(copy: str, 
 
     assert row.way == way
     assert obstacle in row.obstacles
+
+
+@pytest.mark.slow
+def test_offline_drill_promises_no_recovery_from_a_storage_that_may_be_local(tmp_path: Path) -> None:
+    copy = shutil.copytree(COPIES / "storage-served-by-node", tmp_path / "pve")
+    storage = re.search(r"scsi0: ([\w-]+):", (copy / "nodes/pve02/qemu-server/100.conf").read_text())[1]
+    (copy / "storage.cfg").write_text(f"thirdparty: {storage}\n\tcontent images\n")
+
+    (row,) = (row for row in run_drill(offline_fleet(str(copy)), "pve02").guests if row.vmid == 100)
+
+    assert row.way == "unknown"
 
 
 @pytest.mark.slow
