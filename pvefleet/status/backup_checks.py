@@ -78,7 +78,7 @@ class _Checks:
         required = self.objectives.backup_rpo_seconds is not None
         coverage, now = job_coverage(facts), _now(facts)
         uncovered = [
-            Violation(guest, tuple(map(_why_inactive, coverage[guest.vmid].inactive)))
+            Violation(guest, (*map(_why_inactive, coverage[guest.vmid].inactive), *coverage[guest.vmid].problems))
             for guest in guests
             if coverage[guest.vmid].is_uncovered and not guest.is_template
         ]

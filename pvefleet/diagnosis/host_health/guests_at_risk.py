@@ -21,12 +21,11 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.facts.storage.mounts import MOUNTS, Mount, is_below, mount_of
 from pvefleet.guests.storages import storages_of
+from pvefleet.storage.types import directory_of, type_of
 
 SECTIONS = (REPLICATION, GUEST_CONFIGS, MOUNTS, BLOCK_DEVICES)
 """Declare these as ``optional`` in a check. Only :func:`on_block_device` uses BLOCK_DEVICES."""
 
-MOUNTED_TYPES = frozenset({"nfs", "cifs", "cephfs", "glusterfs"})
-"""The types of network storage that Proxmox VE mounts itself."""
 _MAPPER_NAME = re.compile(r"((?:[^-]|--)+)-(?!-)")
 """Matches the volume group in the device-mapper name of a logical volume, in which LVM doubles each hyphen."""
 _PARTITION_SUFFIX = re.compile(r"(?:_1)?(?:-part[0-9]+)?\Z")
@@ -169,11 +168,6 @@ def node_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
     return [storage for storage in storages.values() if not storage.nodes or node.pve_name in storage.nodes]
 
 
-def storage_path(storage: Storage) -> str:
-    """Return the directory of a file-based storage; empty for other storages."""
-    return (storage.get("path") or (f"/mnt/pve/{storage.id}" if storage.type in MOUNTED_TYPES else "")).rstrip("/")
-
-
 def _on_mounts(facts: ClusterFacts, node: NodeFacts, is_affected: Callable[[Mount], bool], *assumed: Mount) -> AtRisk:
     """Return what depends on the mounts that *is_affected* selects. *assumed* mounts count even if not listed."""
     seen = node.get(MOUNTS)
@@ -188,8 +182,8 @@ def _on_mounts(facts: ClusterFacts, node: NodeFacts, is_affected: Callable[[Moun
     names = [
         storage.id
         for storage in node_storages(facts, node)
-        if is_inside(path := storage_path(storage))
-        and (storage.type not in MOUNTED_TYPES or any(mount.directory == path for mount in mounts))
+        if is_inside(path := directory_of(storage))
+        and (not type_of(storage).is_mounted or any(mount.directory == path for mount in mounts))
     ]
     return _guests(facts, node, names, is_inside)
 

@@ -12,12 +12,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.diagnosis.host_health.failed_probes import is_hanging
 from pvefleet.diagnosis.host_health.guests_at_risk import (
-    MOUNTED_TYPES,
     AtRisk,
     node_storages,
     on_mount,
     on_storage,
-    storage_path,
 )
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.room import STORAGE_STATES
@@ -25,6 +23,7 @@ from pvefleet.facts.host.usage import STATISTICS
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.storage.mounts import MOUNTS, Mount
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
+from pvefleet.storage.types import directory_of, type_of
 
 _MISSED_UPDATES_SECONDS = 30
 """pvestatd queries all storages every 10 s, and publishes nothing while one of them blocks."""
@@ -74,7 +73,7 @@ def suspected_storages(facts: ClusterFacts) -> dict[str, list[str]]:
             continue
         responding = {mount.directory for mount in seen.value}
         for storage in _remote_storages(facts, node):
-            if storage_path(storage) not in responding:
+            if directory_of(storage) not in responding:
                 found.setdefault(storage.id, []).append(node.name)
     return found
 
@@ -118,7 +117,7 @@ def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
     if _hung_mounts(node):
         return False
     storages, mounted = _remote_storages(facts, node), {mount.directory for mount in mounts.value}
-    if any(storage.type != "pbs" and storage_path(storage) not in mounted for storage in storages):
+    if any(storage.type != "pbs" and directory_of(storage) not in mounted for storage in storages):
         return True
     is_silent = seen.value.silent_seconds >= _MISSED_UPDATES_SECONDS
     return is_silent or any(storage.id not in seen.value.storages for storage in storages)
@@ -130,7 +129,7 @@ def _storage_states(node: NodeFacts) -> Seen[tuple[StorageStatus, ...]] | None:
 
 def _remote_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
     storages = node_storages(facts, node)
-    return [storage for storage in storages if storage.type in (*MOUNTED_TYPES, "pbs") and not storage.disabled]
+    return [storage for storage in storages if type_of(storage).is_share and not storage.disabled]
 
 
 def _storage_finding(facts: ClusterFacts, name: str, mounts: Mapping[str, Mount]) -> Finding:
@@ -147,7 +146,7 @@ def _storage_finding(facts: ClusterFacts, name: str, mounts: Mapping[str, Mount]
         nodes_by_state.setdefault(_describe(mount), []).append(node_name)
     evidence = [*(f"{listed(nodes)}: {state}" for state, nodes in nodes_by_state.items()), at_risk.evidence]
     storage = (replication_view(facts).storages or {}).get(name)
-    fix = GUESTS_ON_HUNG_STORAGE.fix if storage is None or storage.type in MOUNTED_TYPES else _REPAIR_SERVER
+    fix = GUESTS_ON_HUNG_STORAGE.fix if storage is None or type_of(storage).is_mounted else _REPAIR_SERVER
     kind = GUESTS_ON_HUNG_STORAGE if is_in_use else STORAGE_NOT_ONLINE
     message = f"storage {name} does not respond on {listed(list(mounts))}"
     return kind.finding(name, message, evidence, fix=fix, affected=at_risk.vmids, node=next(iter(mounts)))
