@@ -155,7 +155,7 @@ def listing(name: str, vmid: str = "") -> list[Item]:
     if source.type == "pbs":
         items = backup_server.listing(source, vmid)
     else:
-        files = storage.Volume(source, "backup/x").path.parent.glob("*") if source.has_files else ()
+        files = storage.Volume(source, "backup/x").path.parent.glob("*") if source.type in storage.FILE_BASED else ()
         items = [_item(name, file, match[1]) for file in files if (match := _ARCHIVE.fullmatch(file.name))]
     return sorted((item for item in items if vmid in ("", str(item.get("vmid")))), key=lambda item: item["volid"])
 

@@ -92,14 +92,10 @@ def allocate(value: str, number: int, options: Options, *, container: bool) -> s
         if text == value:
             return value
         volume = storage.volume(text.split(",")[0], storages)
-        if volume.id not in taken and not (storage.exists(volume, zfs) and _can_exist(volume)):
+        if volume.id not in taken and not (volume.storage.has_content and storage.exists(volume, zfs)):
             storage.allocate(volume, volumes.size(value), zfs)
             return text
     raise CommandError("unable to find free volume name")
-
-
-def _can_exist(volume: storage.Volume) -> bool:
-    return volume.storage.is_zfs or volume.storage.has_files
 
 
 def run_hookscript(number: int, options: Options) -> None:
@@ -137,6 +133,8 @@ def activate(kind: Kind, options: Options) -> None:
         if storage.exists(volume, zfs):
             if volume.storage.is_zfs:
                 _activate_dataset(volume, zfs)
+            else:
+                volume.storage.backend.activate(volume)
             continue
         if volume.name.rpartition("/")[2].startswith("vm-") and "cloudinit" in volume.name:
             storage.allocate(volume, 4 << 20, zfs)

@@ -225,7 +225,7 @@ class _Migration:
             volume = disk.volume
             if volume.storage.is_zfs:
                 self._send(volume, live=self._live and disk.attached)
-            elif volume.storage.has_files:
+            elif volume.storage.has_content:
                 options = ["-with-snapshots", str(int(volume.name.endswith(".qcow2")))]
                 command = ["pvesm", "import", volume.id, "tar", "-", *options]
                 with volume_stream.packed(volume) as stream:

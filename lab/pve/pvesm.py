@@ -6,7 +6,7 @@ import contextlib
 import sys
 from collections.abc import Callable
 
-from . import arguments, cfs, copies, storage
+from . import arguments, cfs, storage
 from .cfs import CommandError
 from .layout import ETC_PVE, node_name
 from .storage import Storage, Volume
@@ -18,13 +18,12 @@ Options = dict[str, str]
 _KIB = 1024
 _UNREACHABLE = ".invalid"
 """The domain of storage servers that are offline. All other servers count as online."""
-_DIRECTORY_BYTES = (98497780 * _KIB, 5046152 * _KIB)
 
 
 def _sizes(entry: Storage, zfs: ZfsPlugin) -> tuple[int, int]:
     """Return the total and used bytes of a storage."""
     if not entry.is_zfs:
-        return _DIRECTORY_BYTES
+        return entry.backend.sizes(entry)
     available, used = map(int, zfs.get("available,used", entry.options["pool"]))
     return available + used, used
 
@@ -71,17 +70,8 @@ def _status(_args: list[str], options: Options) -> int:
 
 def volumes_on(entry: Storage, zfs: ZfsPlugin) -> list[tuple[Volume, int]]:
     """Return the volumes of a storage with their sizes in bytes."""
-    if entry.is_zfs:
-        return [(Volume(entry, name), number) for name, number in zfs.volume_sizes(entry.options["pool"]).items()]
-    if entry.type in copies.POOL_OPTIONS:
-        paths = copies.volume_directory(entry.type, entry.options).glob("*")
-        sized = [(Volume(entry, path.name), path.stat().st_size) for path in sorted(paths)]
-        return [(volume, number) for volume, number in sized if volume.owner and "@" not in volume.name]
-    if entry.type not in storage.FILE_BASED:
-        return []
-    images = Volume(entry, "0/x").path.parent.parent
-    files = sorted(path for path in images.glob("*/*") if not path.name.startswith("."))
-    return [(Volume(entry, str(path.relative_to(images))), path.stat().st_size) for path in files]
+    sizes = zfs.volume_sizes(entry.options["pool"]) if entry.is_zfs else entry.backend.volumes(entry)
+    return [(Volume(entry, name), number) for name, number in sizes.items()]
 
 
 def _list(args: list[str], options: Options) -> int:
@@ -144,7 +134,7 @@ def _alloc(args: list[str], _options: Options) -> int:
 def _free(args: list[str], _options: Options) -> int:
     arguments.check_count(args, "pvesm free <volume> [OPTIONS]", least=1)
     volume, zfs = storage.volume(args[0]), ZfsPlugin()
-    if not storage.exists(volume, zfs):
+    if volume.storage.is_zfs and not storage.exists(volume, zfs):
         raise CommandError(f"zfs error: cannot open '{volume.dataset}': dataset does not exist", 2)
     storage.free(volume, zfs)
     print(f"Removed volume '{volume.id}'")

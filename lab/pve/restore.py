@@ -185,7 +185,7 @@ class _VmRestore(_Restore):
                 print("vma: restore failed - short vma extent (991648 < 3801600)")
             raise CommandError("exit code 1" if self.is_from_server else "exit code 133")
         for key, _, data in content.disks:
-            storage.volume(config[key].partition(",")[0]).path.write_bytes(bytes.fromhex(data))
+            storage.write_content(storage.volume(config[key].partition(",")[0]), bytes.fromhex(data))
         return self._renewed(config) | self.overrides
 
     def _volume_specs(self, config: Options, text: str) -> Options:
@@ -205,7 +205,7 @@ class _VmRestore(_Restore):
             volume = storage.volume(volumes.allocate(spec, self.number, 0, container=False).partition(",")[0])
             if volume.storage.is_zfs and storage.exists(volume, ZfsPlugin()):
                 raise CommandError(f"zfs error: cannot create '{volume.dataset}': dataset already exists")
-            if volume.storage.has_files and volume.path.exists():
+            if volume.storage.has_content and storage.exists(volume, ZfsPlugin()):
                 raise CommandError(f"disk image '{volume.path}' already exists")
 
     def _renewed(self, config: Options) -> Options:
@@ -294,13 +294,14 @@ class _ContainerRestore(_Restore):
 
 def _unpack(mounts: Options, key: str, old_value: str, name: str, data: bytes) -> None:
     """Write one file of a container. A mount point that no longer exists becomes a directory of the root disk."""
-    target = storage.volume(mounts.get(key, mounts["rootfs"]).partition(",")[0]).path
-    if target.is_dir():
-        mount_path = re.search(r"mp=/([^,]*)", old_value)
-        target /= mount_path[1] if mount_path and key not in mounts else ""
-        target.mkdir(parents=True, exist_ok=True)
-        target /= "image" if name == "." else name
-    with target.open("ab") as file:
+    volume = storage.volume(mounts.get(key, mounts["rootfs"]).partition(",")[0])
+    if not volume.path.is_dir():
+        storage.write_content(volume, storage.read_content(volume) + data)
+        return
+    mount_path = re.search(r"mp=/([^,]*)", old_value)
+    directory = volume.path / (mount_path[1] if mount_path and key not in mounts else "")
+    directory.mkdir(parents=True, exist_ok=True)
+    with (directory / ("image" if name == "." else name)).open("ab") as file:
         file.write(data)
 
 

@@ -95,7 +95,8 @@ class Snapshots:
         print(f"saving VM state and RAM using storage '{target}'", flush=True)
         size = (2 * int(config.options.get("memory", "512")) + _VMSTATE_MIB) << 20
         storage.allocate(volume, size, self._zfs)
-        volume.path.write_bytes(f"memory of guest {self._vmid}, process {guests.pid(QEMU, self._vmid)}\n".encode())
+        memory = f"memory of guest {self._vmid}, process {guests.pid(QEMU, self._vmid)}\n"
+        storage.write_content(volume, memory.encode())
         section = config.snapshots[name]
         section |= {"vmstate": volume.id, "runningmachine": "pc-i440fx-10.0+pve0", "runningcpu": "kvm64,enforce"}
         # PVE writes this option even if it is empty because the VM has no VirtIO network device.

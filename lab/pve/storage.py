@@ -1,26 +1,28 @@
 """Locate, create, remove and snapshot the volumes of a node's storages.
 
-The volumes of a `zfspool` storage are datasets in the node's pool. The volumes of a file-based storage are files under
-its path. Their qcow2 snapshots are copies in the same directory, which are hidden unless the storage uses
-`snapshot-as-volume-chain`. LVM-thin, Ceph RBD and btrfs volumes are also files. The volumes of other storage types have
-a name but no content.
+The volumes of a `zfspool` storage are datasets in the node's pool. The volumes of any other type are managed by a
+:class:`Backend`: by default that of :mod:`copies`, which keeps plain files, or one that runs the real programs.
 """
 
 from __future__ import annotations
 
 import re
-import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import copies
 from .cfs import CommandError
-from .layout import ETC_PVE
+from .layout import ETC_PVE, STORAGE_VM_IMAGE
 from .zfs_plugin import ZfsPlugin
 
 FILE_BASED = ("dir", "nfs", "cifs", "cephfs", "btrfs")
 SHARED = ("nfs", "cifs", "cephfs", "rbd", "iscsi", "pbs")
+POOL_OPTIONS = {"lvmthin": "vgname", "rbd": "pool"}
+"""The storage types without a path whose volumes have content, each with the option that names its group or pool."""
+BACKENDS = Path("/etc/pvelab/backends")
+"""A file in this directory is named after a storage type, and contains the name of the module with its ``BACKEND``."""
 REPLICATION = "__replicate_"
+CONTENT_BYTES = 1 << 20
+_DIRECTORY_BYTES = (98497780 << 10, 5046152 << 10)
 _SECTION = re.compile(r"^(\w+):\s*(\S+)\s*$")
 _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-(\d+)-")
 
@@ -39,9 +41,17 @@ class Storage:
         return self.type == "zfspool"
 
     @property
-    def has_files(self) -> bool:
-        """Whether the lab keeps the storage's volumes as files."""
-        return self.type in FILE_BASED or self.type in copies.POOL_OPTIONS
+    def has_content(self) -> bool:
+        """Whether the storage's volumes have content. The volumes of other storages are only names."""
+        return self.is_zfs or self.type in FILE_BASED or self.type in POOL_OPTIONS or (BACKENDS / self.type).exists()
+
+    @property
+    def backend(self) -> Backend:
+        """The backend that manages the volumes. This is not valid on a ZFS storage."""
+        choice = BACKENDS / self.type
+        module = choice.read_text().strip() if choice.exists() else "copies"
+        backend: Backend = __import__(f"{__package__}.{module}", fromlist=["BACKEND"]).BACKEND
+        return backend
 
     @property
     def is_shared(self) -> bool:
@@ -128,12 +138,7 @@ class Volume:
         """The path of the volume's file, device or mount point."""
         if self.storage.is_zfs:
             return Path("/", self.dataset) if self.is_file_system else Path("/dev/zvol", self.dataset)
-        if self.storage.type in copies.POOL_OPTIONS:
-            return copies.volume_directory(self.storage.type, self.storage.options) / self.name
-        root = Path(self.storage.options.get("path", f"/mnt/pve/{self.storage.name}"))
-        kind, _, rest = self.name.partition("/")
-        directories = {"iso": "template/iso", "vztmpl": "template/cache", "backup": "dump", "snippets": "snippets"}
-        return root / directories[kind] / rest if kind in directories else root / "images" / self.name
+        return self.storage.backend.path(self)
 
     @property
     def is_chain(self) -> bool:
@@ -143,13 +148,80 @@ class Volume:
     @property
     def has_copies(self) -> bool:
         """Whether the volume's snapshots are independent copies that the storage lists by name."""
-        return self.storage.type in copies.TYPES and not self.name.endswith(".qcow2")
+        return self.storage.type in (*POOL_OPTIONS, "btrfs") and not self.name.endswith(".qcow2")
 
     @property
     def can_snapshot(self) -> bool:
         """Whether the volume's storage and format support snapshots."""
         in_file = self.storage.type in FILE_BASED and self.name.endswith(".qcow2")
         return self.storage.is_zfs or self.has_copies or in_file
+
+
+class Backend:
+    """The volume operations of a storage type. A failed operation raises :class:`CommandError`.
+
+    The default methods suit volumes that are files or block devices at :meth:`path`.
+    """
+
+    def path(self, volume: Volume) -> Path:
+        """Return the path of a volume's file, device or directory."""
+        root = Path(volume.storage.options.get("path", f"/mnt/pve/{volume.storage.name}"))
+        kind, _, rest = volume.name.partition("/")
+        directories = {"iso": "template/iso", "vztmpl": "template/cache", "backup": "dump", "snippets": "snippets"}
+        return root / directories[kind] / rest if kind in directories else root / "images" / volume.name
+
+    def exists(self, volume: Volume) -> bool:
+        """Return whether a volume exists."""
+        return volume.path.exists()
+
+    def volumes(self, storage: Storage) -> dict[str, int]:
+        """Return the names of a storage's guest volumes, without snapshots, with their sizes in bytes."""
+        raise NotImplementedError
+
+    def sizes(self, _storage: Storage) -> tuple[int, int]:
+        """Return the total and used bytes of a storage."""
+        return _DIRECTORY_BYTES
+
+    def allocate(self, volume: Volume, size: int) -> None:
+        """Create an empty volume of *size* bytes."""
+        raise NotImplementedError
+
+    def activate(self, volume: Volume) -> None:
+        """Prepare an existing volume for the start of its guest."""
+
+    def free(self, volume: Volume) -> None:
+        """Remove a volume and its snapshots."""
+        raise NotImplementedError
+
+    def take_snapshot(self, volume: Volume, snapshot: str) -> None:
+        """Snapshot a volume."""
+        raise NotImplementedError
+
+    def drop_snapshot(self, volume: Volume, snapshot: str) -> None:
+        """Delete a snapshot."""
+        raise NotImplementedError
+
+    def newer_snapshots(self, _volume: Volume, _snapshot: str) -> list[str]:
+        """Return the newer snapshots that block a rollback."""
+        return []
+
+    def roll_back(self, volume: Volume, snapshot: str) -> None:
+        """Roll a volume back to a snapshot."""
+        raise NotImplementedError
+
+    def read(self, volume: Volume) -> bytes:
+        """Return the content of a disk image for a backup: its first MiB, without trailing zeros."""
+        with volume.path.open("rb") as disk:
+            return disk.read(CONTENT_BYTES).rstrip(b"\0")
+
+    def write(self, volume: Volume, content: bytes) -> None:
+        """Write *content* to the start of a newly allocated disk image."""
+        with volume.path.open("r+b") as disk:
+            disk.write(content)
+
+    def files(self, volume: Volume) -> list[Path]:
+        """Return the paths that the migration of a local volume copies."""
+        return [volume.path]
 
 
 def volume(volid: str, storages: dict[str, Storage] | None = None) -> Volume:
@@ -171,7 +243,7 @@ def exists(volume: Volume, zfs: ZfsPlugin) -> bool:
     """Return whether a volume exists. On a storage type without emulated content, every volume exists."""
     if volume.storage.is_zfs:
         return zfs.exists(volume.dataset)
-    return not volume.storage.has_files or volume.path.exists()
+    return not volume.storage.has_content or volume.storage.backend.exists(volume)
 
 
 def allocate(volume: Volume, size: int, zfs: ZfsPlugin) -> None:
@@ -186,35 +258,31 @@ def allocate(volume: Volume, size: int, zfs: ZfsPlugin) -> None:
         zfs.create_subvol(volume.dataset, size)
     elif volume.storage.is_zfs:
         zfs.create_zvol(volume.dataset, size, sparse=volume.storage.options.get("sparse") == "1")
-    elif volume.storage.has_files:
-        volume.path.parent.mkdir(parents=True, exist_ok=True)
-        volume.path.mkdir(exist_ok=True) if volume.name.endswith(".subvol") else volume.path.touch()
+    elif volume.storage.has_content:
+        volume.storage.backend.allocate(volume, size)
 
 
 def free(volume: Volume, zfs: ZfsPlugin) -> None:
-    """Remove a volume and its snapshots. A missing volume is not an error."""
+    """Remove a volume and its snapshots."""
     if volume.storage.is_zfs:
         zfs.destroy(volume.dataset)
-    elif volume.storage.has_files:
-        for path in files(volume):
-            shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)
+    elif volume.storage.has_content:
+        volume.storage.backend.free(volume)
 
 
-def _snapshot_path(volume: Volume, snapshot: str) -> Path:
-    if volume.has_copies:
-        return volume.path.with_name(copies.name(volume.storage.type, volume.path.name, snapshot))
-    name = f"snap-{snapshot}-{volume.path.name}" if volume.is_chain else f".{volume.path.name}@{snapshot}"
-    return volume.path.with_name(name)
+def read_content(volume: Volume) -> bytes:
+    """Return the content of a disk image. A real zvol has gigabytes of zeros, so only its start is read."""
+    if not volume.storage.is_zfs:
+        return volume.storage.backend.read(volume)
+    return Backend().read(volume) if STORAGE_VM_IMAGE.exists() else volume.path.read_bytes()
 
 
-def _snapshot_paths(volume: Volume) -> list[Path]:
-    """Return the paths of a volume's snapshot copies, oldest first."""
-    return sorted(volume.path.parent.glob(_snapshot_path(volume, "*").name), key=lambda path: path.stat().st_mtime_ns)
-
-
-def files(volume: Volume) -> list[Path]:
-    """Return the paths of a non-ZFS volume and its snapshots."""
-    return [volume.path, *_snapshot_paths(volume)]
+def write_content(volume: Volume, content: bytes) -> None:
+    """Write *content* to a newly allocated disk image."""
+    if volume.storage.is_zfs:
+        volume.path.write_bytes(content)
+    else:
+        volume.storage.backend.write(volume, content)
 
 
 def take_snapshot(volume: Volume, snapshot: str, zfs: ZfsPlugin) -> None:
@@ -222,47 +290,42 @@ def take_snapshot(volume: Volume, snapshot: str, zfs: ZfsPlugin) -> None:
     if volume.storage.is_zfs:
         zfs.take_snapshot(volume.dataset, snapshot, subvol=volume.is_file_system)
     else:
-        copies.copy(volume.path, _snapshot_path(volume, snapshot))
+        volume.storage.backend.take_snapshot(volume, snapshot)
 
 
 def drop_snapshot(volume: Volume, snapshot: str, zfs: ZfsPlugin) -> None:
     """Delete a snapshot of a volume. A missing snapshot is an error, except on a qcow2 volume."""
     if volume.storage.is_zfs:
         zfs.request("destroy", f"{volume.dataset}@{snapshot}")
-    elif volume.has_copies:
-        copies.drop(volume.storage.type, volume.path, _snapshot_path(volume, snapshot))
     else:
-        _snapshot_path(volume, snapshot).unlink(missing_ok=True)
+        volume.storage.backend.drop_snapshot(volume, snapshot)
 
 
 def newer_snapshots(volume: Volume, snapshot: str, zfs: ZfsPlugin) -> list[str]:
     """Return the newer snapshots that block a rollback. Only ZFS and volume chains have this restriction.
 
     Raises:
-        CommandError: the snapshot does not exist. This is not checked for snapshots that are independent copies.
+        CommandError: the snapshot does not exist. This is checked only on ZFS and for qcow2 files.
     """
-    if volume.has_copies:
-        return []
-    missing = CommandError(f"can't rollback, snapshot '{snapshot}' does not exist on '{volume.id}'")
     if not volume.storage.is_zfs:
-        paths, target = _snapshot_paths(volume), _snapshot_path(volume, snapshot)
-        if target not in paths:
-            raise missing
-        return [path.name for path in paths[paths.index(target) + 1 :]] if volume.is_chain else []
+        return volume.storage.backend.newer_snapshots(volume, snapshot)
     names = list(zfs.snapshots(volume.dataset))
     if snapshot not in names:
-        raise missing
+        raise missing_snapshot(volume, snapshot)
     return names[names.index(snapshot) + 1 :]
+
+
+def missing_snapshot(volume: Volume, snapshot: str) -> CommandError:
+    """Return the error for a rollback to a snapshot that does not exist."""
+    return CommandError(f"can't rollback, snapshot '{snapshot}' does not exist on '{volume.id}'")
 
 
 def rollback(volume: Volume, snapshot: str, zfs: ZfsPlugin) -> None:
     """Roll a volume back to a snapshot."""
     if volume.storage.is_zfs:
         zfs.roll_back(volume.dataset, snapshot, subvol=volume.is_file_system)
-    elif volume.has_copies:
-        copies.roll_back(volume.storage.type, volume.path, _snapshot_path(volume, snapshot))
     else:
-        shutil.copyfile(_snapshot_path(volume, snapshot), volume.path)
+        volume.storage.backend.roll_back(volume, snapshot)
 
 
 def replication_snapshots(volume: Volume, zfs: ZfsPlugin) -> list[str]:

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import IO
 
-from . import storage
 from .cfs import CommandError
 from .storage import Volume
 
@@ -24,7 +23,7 @@ def packed(volume: Volume) -> Iterator[IO[bytes]]:
         raise CommandError(f"volume '{volume.id}' does not exist")
     with tempfile.TemporaryFile() as stream:
         with tarfile.open(fileobj=stream, mode="w") as tar:
-            for path in storage.files(volume):
+            for path in volume.storage.backend.files(volume):
                 tar.add(path, path.name)
         stream.seek(0)
         yield stream

@@ -12,11 +12,12 @@ from . import archives, arguments, backup_server, cfs, guest_cli, guest_config, 
 from .cfs import CommandError
 from .guest_config import GuestConfig, Options
 from .guests import LXC, QEMU, Kind
-from .layout import ETC_PVE, STORAGE_VM_IMAGE, node_name
+from .layout import ETC_PVE, node_name
 from .restore import restore
 from .storage import Storage
 from .tasks import Task
 from .tasks import run as run_task
+from .zfs_plugin import ZfsPlugin
 
 __all__ = ["main", "restore"]
 
@@ -39,19 +40,15 @@ def _config_text(kind: Kind, config: Options, included: Options) -> str:
     return text
 
 
-def _content(file: Path) -> bytes:
-    """Return the content of a file. A real zvol has gigabytes of zeros, so only its start is backed up."""
-    if not (STORAGE_VM_IMAGE.exists() and file.is_relative_to("/dev/zvol")):
-        return file.read_bytes()
-    with file.open("rb") as disk:
-        return disk.read(1 << 20).rstrip(b"\0")
-
-
 def _disks(included: Options) -> archives.Disks:
-    paths = {key: storage.volume(volid).path for key, volid in included.items()}
-    files = {(key, "."): path for key, path in paths.items()}
-    files |= {(key, file.name): file for key, path in paths.items() for file in path.glob("*")}
-    return [(key, name, _content(file).hex()) for (key, name), file in files.items() if file.is_file()]
+    disks: archives.Disks = []
+    for key, volid in included.items():
+        volume = storage.volume(volid)
+        if volume.path.is_dir():
+            disks += [(key, file.name, file.read_bytes().hex()) for file in volume.path.glob("*") if file.is_file()]
+        elif volume.storage.has_content and storage.exists(volume, ZfsPlugin()) and not volume.is_file_system:
+            disks.append((key, ".", storage.read_content(volume).hex()))
+    return disks
 
 
 def _notes(template: str, kind: Kind, number: int, config: Options) -> str:
