@@ -127,7 +127,12 @@ class ShutdownCluster(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "cluster.shutdown"
-    traits = Traits(depends_on=("version", "guest_processes"), members_only=True, next_task="cluster.start")
+    traits = Traits(
+        depends_on=("version", "guest_processes"),
+        members_only=True,
+        next_task="cluster.start",
+        edits_cluster_files=False,
+    )
     reads: ClassVar[frozenset[Section]] = READS
 
     nodes: tuple[str, ...] = ()

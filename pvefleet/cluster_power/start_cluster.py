@@ -110,7 +110,7 @@ class StartCluster(Procedure[Premise]):
 
     name: ClassVar[str] = "cluster.start"
     reads: ClassVar[frozenset[Section]] = READS
-    traits = Traits(members_only=True)
+    traits = Traits(members_only=True, edits_cluster_files=False)
 
     ran: tuple[ClusterGuest, ...] | None = None
     since: str = ""

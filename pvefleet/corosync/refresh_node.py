@@ -148,7 +148,7 @@ class RefreshNode(Procedure[RefreshPremise]):
 
     name: ClassVar[str] = "cluster.refresh-node"
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK, REPLICATION, HA})
-    traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.status")
+    traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.status", edits_cluster_files=False)
 
     node: str
 

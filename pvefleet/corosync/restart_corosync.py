@@ -147,7 +147,7 @@ class RestartCorosync(Procedure[RestartPremise]):
 
     name: ClassVar[str] = "cluster.restart-corosync"
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HA})
-    traits = Traits(members_only=True)
+    traits = Traits(members_only=True, edits_cluster_files=False)
 
     nodes: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()

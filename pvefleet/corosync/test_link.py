@@ -116,7 +116,7 @@ class TestLink(Procedure[LinkTestPremise]):
 
     name: ClassVar[str] = "cluster.test-link"
     reads: ClassVar[frozenset[Section]] = frozenset({HA, FALLBACK})
-    traits = Traits(members_only=True)
+    traits = Traits(members_only=True, edits_cluster_files=False)
 
     link: int
     node: str

@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 from pvefleet.cluster import identity
 from pvefleet.cluster.advice.cautions import with_caution
 from pvefleet.cluster.advice.prerequisites import with_prerequisite
-from pvefleet.cluster.nodes.write_failures import database_error_findings
 from pvefleet.cluster.runs.report import PlannedStep, PlanReport
 from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
@@ -19,7 +18,7 @@ from pvefleet.core.advice import Fix, next_steps, suggest, with_safe_end
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine import lease_storage, split_brain, unreplicated_data
+from pvefleet.engine import lease_storage, split_brain, unreplicated_data, write_checks
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
@@ -221,7 +220,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         if lease_storage.is_rescue(procedure, premise):
             optional = lease_storage.uninvolved_nodes(holders, lanes, steps, details.guests)
         unwritable = lease_storage.blocking_findings(facts, holders - optional)
-        unwritable += _database_errors(procedure, lanes, facts)
+        unwritable += write_checks.rejected_writes(facts, procedure, premise, lanes, steps, details.guests)
         refusals += [f"{finding.code}:{finding.subject}" for finding in unwritable]
         # The first blocker gives the advice, and a full disk may be the cause of the procedure's own findings.
         general = sum(finding.code in {*identity.IDENTITY_CODES, SPLIT_BRAIN} for finding in findings)
@@ -230,6 +229,8 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     elif refusals:
         # Such a node may be the reason why no target was found for a guest.
         findings += lease_storage.blocking_findings(facts, holders)
+    if steps or refusals:
+        findings += _new_findings(write_checks.write_faults(facts), findings)
     report = PlanReport(
         cluster=facts.cluster,
         procedure=procedure.name,
@@ -254,18 +255,9 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         # If every guest is excluded, the findings that exclude them are what blocks the change.
         excluding = [shown for shown, finding in zip(report.findings, findings, strict=True) if finding in blocking]
         report = replace(report, next_command=explain or procedure.traits.status_command)
+        hint = hint or write_checks.fix_for_rejected_writes(facts)
         report = _with_advice(report, report.blocking_findings or (excluding if premise is None else ()), hint)
     return Planned(procedure, facts, premise, lanes, report, transient, optional, needs_volumes)
-
-
-def _database_errors(procedure: Procedure[Any], lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[Finding, ...]:
-    """Return a finding for each node that would change a guest although its pmxcfs rejects writes."""
-    # Stopping guests and nodes must remain possible.
-    if procedure.allowed_in_split_brain:
-        return ()
-    acting = lease_storage.acting_nodes(step for lane in lanes for step in lane.steps if step.targets)
-    nodes = (node for node in facts.responding_nodes if node.name in acting)
-    return tuple(finding for node in nodes for finding in database_error_findings(node))
 
 
 def _pending_consequences(lane: Lane, facts: ClusterFacts) -> Sequence[Step]:

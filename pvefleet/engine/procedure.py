@@ -283,6 +283,8 @@ class Traits:
         stops_all: a failed lane stops the other lanes. If False, the lanes are independent and each runs to its end.
         keeps_backup: every node backs up its configuration before the first step.
         is_rescue: leave out a node with a full or read-only disk if no step acts there, as for ``rescued_guests``.
+        edits_cluster_files: every node on which a step acts must be able to write to /etc/pve. If False, as for a
+            rescue, only the nodes that change or receive a guest must.
         members_only: ignore nodes that hosts.toml lists but that have not joined the cluster yet.
         per_guest_codes: codes of findings that exclude only the affected guest instead of refusing the whole change.
         status_task: the report that shows what the procedure changes; advised after a failure.
@@ -293,6 +295,7 @@ class Traits:
     stops_all: bool = True
     keeps_backup: bool = False
     is_rescue: bool = False
+    edits_cluster_files: bool = True
     members_only: bool = False
     per_guest_codes: frozenset[str] = frozenset()
     status_task: str = "cluster.status"

@@ -67,7 +67,7 @@ class DisarmHa(_SwitchHa):
     """Disarm HA. *mode* is the resource mode while HA is disarmed: ``freeze`` or ``ignore``."""
 
     name: ClassVar[str] = "ha.disarm"
-    traits = Traits(depends_on=("version",))
+    traits = Traits(depends_on=("version",), edits_cluster_files=False)
 
     mode: str = "freeze"
 

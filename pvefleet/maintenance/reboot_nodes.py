@@ -111,7 +111,7 @@ class Reboot(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "node.reboot"
-    traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True)
+    traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True, edits_cluster_files=False)
 
     nodes: tuple[str, ...]
     stop_rest: bool = False

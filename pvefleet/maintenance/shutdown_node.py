@@ -37,7 +37,7 @@ class Shutdown(Procedure[DrainPlan]):
     """Drain a node and power it off. The options are those of :class:`pvefleet.maintenance.reboot_nodes.Reboot`."""
 
     name: ClassVar[str] = "node.shutdown"
-    traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True)
+    traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True, edits_cluster_files=False)
     reads: ClassVar[frozenset[Section]] = PLAN_READS | ceph_steps.READS
 
     node: str

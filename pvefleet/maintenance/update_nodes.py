@@ -88,7 +88,9 @@ class Update(Procedure[UpdatePremise]):
     """Upgrade the packages of nodes, one after another, without a reboot."""
 
     name: ClassVar[str] = "node.update"
-    traits = Traits(depends_on=("quorum", "guest_processes", "ha.watchdog"), members_only=True)
+    traits = Traits(
+        depends_on=("quorum", "guest_processes", "ha.watchdog"), members_only=True, edits_cluster_files=False
+    )
     reads: ClassVar[Reads] = update_need.READS | guest_state.READS | {COROSYNC, SERVICES}
 
     nodes: tuple[str, ...]

@@ -102,7 +102,7 @@ class ResetNode(Procedure[ResetPremise]):
 
     name: ClassVar[str] = "cluster.reset"
     reads: ClassVar[frozenset[Section]] = _READS | RemoveNode.reads
-    traits = Traits(keeps_backup=True)
+    traits = Traits(keeps_backup=True, edits_cluster_files=False)
 
     node: str
     accepted: tuple[str, ...] = ()

@@ -18,6 +18,7 @@ from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, effective
 from pvefleet.cluster.replicas.target_only import Pool, pool_of, unavailable_for_guest
 from pvefleet.cluster.replicas.unavailable_pools import UnavailablePool
 from pvefleet.cluster.report import GuestState
+from pvefleet.cluster.runs.storage import write_problem_fix
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -308,7 +309,9 @@ def _reasons(
             yield Doubt(
                 target.name if target.pool is None else guest.node, "the ZFS volumes", essential=job is not None
             )
-        if crowded := target.capacity_problem(_needs_on_target(node, guest), start=running, source=source):
+        if target.storage_problem:
+            yield Obstacle(target.storage_problem, fix=write_problem_fix(node.facts, target.name))
+        elif crowded := target.capacity_problem(_needs_on_target(node, guest), start=running, source=source):
             need = Need.MEMORY if running and target.machinery and wanted.memory > target.memory else Need.POOL_SPACE
             yield Obstacle(f"not enough capacity on {target.name}: {crowded}", need)
         if node.mode is not MigrationMode.MIGRATE and (wanted.disks or wanted.node_bound) and job is None:

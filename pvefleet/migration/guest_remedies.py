@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.runs.storage import write_problem_fix
 from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, remark, run_next
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, with_program_name
@@ -63,7 +64,8 @@ def migration_hint(facts: ClusterFacts, vmid: int, target: str, storage_map: Sto
     guest = guests_by_vmid(facts).get(vmid)
     fix: Fix = ()
     if guest and target:
-        fix = obstacle_fix(facts, guest, target, can_migrate(facts, guest, target, storage_map=storage_map))
+        fix = write_problem_fix(facts, target)
+        fix = fix or obstacle_fix(facts, guest, target, can_migrate(facts, guest, target, storage_map=storage_map))
         fix = fix or next((found.fix for found in migration_obstacles(facts, guest, target, storage_map)), ())
     elif guest:
         fix = next((found.fix for found in volume_obstacles(facts, guest)), ())

@@ -8,6 +8,7 @@ from functools import lru_cache, partial
 from typing import ClassVar
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.nodes.thin_pools import PoolFault
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs import detached_tasks as detached
@@ -48,7 +49,7 @@ from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.steps import guest_marks
 from pvefleet.guests.steps.diagnosis import guest_diagnosis
 from pvefleet.guests.steps.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
-from pvefleet.guests.thin_pools import PoolFault, unwritable_pools_of
+from pvefleet.guests.thin_pools import unwritable_pools_of
 from pvefleet.replication import run_checks
 from pvefleet.replication.run import run_job_step
 from pvefleet.snapshots import clocks, delete_checks, references, snapshot_guests

@@ -78,6 +78,11 @@ _TYPES: Mapping[str, StorageType] = {
 }
 
 
+def known_types() -> Mapping[str, StorageType]:
+    """Return the storage types by name."""
+    return _TYPES
+
+
 def type_named(name: str) -> StorageType:
     """Return the storage type *name*, such as ``lvmthin``. The backend of a third-party plugin is unknown."""
     return _TYPES.get(name, _UNKNOWN)
@@ -136,3 +141,8 @@ def local_location(storage: Storage) -> str:
     """Return the directory, pool or volume group of a local storage, such as ``pve/data``; otherwise empty."""
     parts = [storage.get(option) or "" for option in type_of(storage).location_options]
     return "/".join(parts) if all(parts) and is_local(storage) else ""
+
+
+def thin_pool_of(storage: Storage) -> str:
+    """Return the LVM thin pool of a storage, such as ``pve/data``; empty for a storage of another type."""
+    return f"{storage.get('vgname')}/{storage.get('thinpool')}" if backend_of(storage) is Backend.LVM_THIN else ""

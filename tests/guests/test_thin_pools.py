@@ -12,6 +12,9 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, POOLS_OF_PAUSED_VMS
+from pvefleet.guest_power.procedures import StartGuests, StopGuests
+from pvefleet.maintenance.drain_node import Drain
+from pvefleet.migration.migrate_and_failback import Migrate
 from pvefleet.snapshots.apply import ApplySnapshots
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
@@ -29,6 +32,8 @@ from tests.support.real_kernel import default_installation, set_thin_pool
 from tests.support.restore_stage import make_restore
 
 STOPPED = {"thin-data-full": "has run out of data space", "thin-metadata-full": "has run out of metadata space"}
+READ_ONLY = "storage local-lvm cannot be written: thin pool pve/data on pve01 has run out of metadata space"
+THIN_VM = "memory: 512\nscsi0: local-lvm:vm-100-disk-0,size=4G\n"
 
 
 def plan(world: World, procedure: Procedure[Any]) -> planning.Planned:
@@ -102,13 +107,77 @@ def test_a_snapshot_can_be_deleted_unless_its_pool_is_read_only(transcript: str,
     assert bool(report.refusals) is is_refused
 
 
-@pytest.mark.slow
-def test_a_stopped_pool_refuses_a_restore() -> None:
+def world_with_stopped_pool() -> World:
+    """Return a cluster in which ``local-lvm`` is read-only on pve01."""
     world = make_empty_world()
-    world.vm(100, "pve01", "memory: 512\nscsi0: local-lvm:vm-100-disk-0,size=4G\n")
-    world.backup(100)
-    assert plan(world, make_restore(world, "100", storage="local-lvm")).report.refusals == ()
-
     set_thin_pool(world, "thin-metadata-full")
+    return world
 
-    assert plan(world, make_restore(world, "100", storage="local-lvm")).report.refusals == ("DSK-E-0011:pve01",)
+
+@pytest.mark.slow
+def test_a_stopped_pool_excludes_only_its_own_guests_from_a_restore() -> None:
+    world = world_with_stopped_pool()
+    for vmid, storage in ((100, "local-lvm"), (101, "ceph")):
+        world.vm(vmid, "pve01", f"memory: 512\nscsi0: {storage}:vm-{vmid}-disk-0,size=4G\n")
+        volid = world.backup(vmid)
+        world.archives[volid] = world.archives[volid].replace("local-zfs", storage)
+
+    planned = plan(world, make_restore(world, "100,101", to="pve01"))
+
+    assert planned.report.refusals == ()
+    assert [guest.vmid for guest in planned.premise.guests] == [101]
+    assert any(READ_ONLY in finding.message for finding in planned.report.findings if finding.subject == "100")
+
+
+@pytest.mark.slow
+def test_a_restore_avoids_a_node_whose_pool_has_stopped() -> None:
+    world = world_with_stopped_pool()
+    world.vm(100, "pve01", THIN_VM)
+    world.backup(100)
+
+    (guest,) = plan(world, make_restore(world, "100", storage="local-lvm")).premise.guests
+
+    assert guest.node != "pve01"
+
+
+def test_a_start_on_a_stopped_pool_needs_acceptance_and_blocks_no_other_guest() -> None:
+    world = world_with_stopped_pool()
+    world.vm(100, "pve01", THIN_VM)
+    world.vm(101, "pve01", "memory: 512\nscsi0: ceph:vm-101-disk-0,size=4G\n")
+
+    planned = plan(world, StartGuests("100,101"))
+
+    assert [guest.vmid for guest in planned.premise.guests] == [101]
+    (finding,) = (finding for finding in planned.report.findings if finding.subject == "100")
+    assert finding.acceptable
+    assert READ_ONLY in finding.message
+    assert "thin-pool-full" in finding.advice[-1].command
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "disk", ["scsi0: local-lvm:vm-100-disk-0,size=4G", "ide2: local-lvm:vm-100-cloudinit,media=cdrom"]
+)
+def test_a_guest_is_not_migrated_into_a_stopped_pool(disk: str) -> None:
+    world = world_with_stopped_pool()
+    world.vm(100, "pve02", f"memory: 512\n{disk}\n", status="running")
+
+    report = plan(world, Migrate("pve01", "100")).report
+
+    assert report.refusals
+    assert READ_ONLY in report.guests[0].why
+    assert "thin-pool-full" in report.next_command
+    assert [row.target for row in plan(world, Drain("pve02")).report.guests] == ["pve03"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("procedure", [Migrate("pve02", "100"), StopGuests("100"), Migrate("pve01", "101")])
+def test_a_plan_that_writes_nothing_to_a_stopped_pool_only_reports_the_pool(procedure: Procedure[Any]) -> None:
+    world = world_with_stopped_pool()
+    world.vm(100, "pve01", THIN_VM, status="running")
+    world.vm(101, "pve02", "memory: 512\nscsi0: ceph:vm-101-disk-0,size=4G\n", status="running")
+
+    report = plan(world, procedure).report
+
+    assert report.refusals == ()
+    assert [finding.subject for finding in report.findings if finding.code == "DSK-E-0011"] == ["pve01"]

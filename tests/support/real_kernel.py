@@ -16,10 +16,10 @@ def output_of(transcript: str, command: str) -> str:
     return next(part for part in parts if part.startswith(command)).partition("\n")[2].removesuffix("\n") + "\n"
 
 
-def set_thin_pool(world: World, transcript: str) -> None:
-    """Give pve01 the thin pool of *transcript*. dmsetup omits the name if it is asked for a single device."""
+def set_thin_pool(world: World, transcript: str, node: str = "pve01") -> None:
+    """Give *node* the thin pool of *transcript*. dmsetup omits the name if it is asked for a single device."""
     status = output_of(transcript, "dmsetup status")
-    world["pve01"].overrides["dm-status"] = (0, status if ": " in status else f"pve-data-tpool: {status}", "")
+    world[node].overrides["dm-status"] = (0, status if ": " in status else f"pve-data-tpool: {status}", "")
 
 
 def default_installation(transcript: str = "lvm-thin-healthy") -> World:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.runs.held_run import FOLDER
 from pvefleet.facts.runs.storage import RUN_STORAGE, RunStorage
+from pvefleet.findings.pmxcfs import PMXCFS_REJECTS_WRITES
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
 
 
@@ -24,6 +27,19 @@ def run_storage_finding(facts: ClusterFacts, node: str, consequence: str) -> Fin
     return kind.finding(node, f"{problem}, {consequence}") if problem else None
 
 
+def write_problem(facts: ClusterFacts, node: str) -> str:
+    """Return why *node* cannot write to its root disk or to /etc/pve; empty if no problem is known."""
+    rejects_writes = f"pmxcfs on {node} rejects all writes" if node_value(facts, node, DATABASE_ERROR) else ""
+    return run_storage_problem(facts, node) or rejects_writes
+
+
+def write_problem_fix(facts: ClusterFacts, node: str) -> Fix:
+    """Return the fix for the :func:`write_problem` of *node*; no steps if there is no such problem."""
+    if finding := run_storage_finding(facts, node, ""):
+        return finding.advice
+    return PMXCFS_REJECTS_WRITES.finding(node, "").advice if write_problem(facts, node) else ()
+
+
 def prefer_writable(facts: ClusterFacts, nodes: Sequence[str]) -> tuple[str, ...]:
-    """Return those of *nodes* that can store a run, or all of them if none can."""
-    return tuple(node for node in nodes if not run_storage_problem(facts, node)) or tuple(nodes)
+    """Return those of *nodes* that can write, or all of them if none can."""
+    return tuple(node for node in nodes if not write_problem(facts, node)) or tuple(nodes)

@@ -205,7 +205,7 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
 
     name: ClassVar[str] = "cluster.expected-restore"
     reads: ClassVar[frozenset[Section]] = frozenset({SETTINGS})
-    traits = Traits(members_only=True, next_task="cluster.status")
+    traits = Traits(members_only=True, next_task="cluster.status", edits_cluster_files=False)
 
     @property
     def summary(self) -> str:

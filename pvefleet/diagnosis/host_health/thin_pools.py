@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from pvefleet.cluster.nodes.thin_pools import PoolFault, pool_faults
 from pvefleet.core.finding import Finding
 from pvefleet.diagnosis.host_health import guests_at_risk
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.findings.guests import VM_PAUSED_BY_IO_ERROR
-from pvefleet.guests.thin_pools import PoolFault, pool_faults
 
 
 def thin_pool_findings(facts: ClusterFacts) -> Iterator[Finding]:

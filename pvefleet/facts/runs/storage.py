@@ -10,6 +10,7 @@ from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.runs.held_run import FOLDER
 from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 
 _MIN_FREE_BYTES = 64 * 2**10
 """A lease, a header and a short journal need about this much."""
@@ -55,5 +56,5 @@ def _parse(text: str) -> RunStorage:
 
 RUN_STORAGE = ParsedSection("run-storage", (Source("run-storage", _COMMAND, 3),), parse_run_storage)
 """The state of the file system that holds the lease and the run journals."""
-PLAN_SECTIONS = frozenset[Section]({RUN_STORAGE, DATABASE_ERROR})
+PLAN_SECTIONS = frozenset[Section]({RUN_STORAGE, DATABASE_ERROR, MAPPED_DEVICES})
 """What every plan reads besides the sections of its procedure: whether the nodes can still write."""

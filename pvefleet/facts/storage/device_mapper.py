@@ -64,7 +64,8 @@ class IscsiSession:
     disks: tuple[str, ...]
 
 
-_SECONDS = 4
+_SECONDS = 15
+"""The status of a pool waits for a metadata commit, which can take seconds on a busy disk."""
 # Without --noflush, the query commits the metadata of each thin pool.
 _DMSETUP = f"""\
 [ -e /dev/mapper/control ] && command -v dmsetup >/dev/null || exit 0

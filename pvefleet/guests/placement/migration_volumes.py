@@ -228,6 +228,8 @@ def _obstacle(
             native_step(f"Show the drive on {route[0].node}", f"qm config {guest.vmid}", node=route[0].node),
         )
         return Obstacle(f"{key} is a local ISO image, which the VM does not own", Need.LOCAL_DISK, (key,), fix)
+    if unwritable := target.write_obstacle(target_id):
+        return unwritable
     if why := _local_obstacle(guest, volume, storage):
         return volume.obstacle(why, Need.LOCAL_DISK)
     if volume.is_cdrom or volume.is_ram_state:

@@ -233,6 +233,8 @@ def _node_reasons(guest: Needs, node: TargetNode) -> _Reasons:
         yield Doubt(node.name, "pvesm status")
     elif node.storages is not None and (inactive := guest.storages - node.storages):
         yield Obstacle(f"storage {_names(inactive)} is not active on {node.name}", Need.STORAGE, (*sorted(inactive),))
+    # Every start writes the cloud-init image again.
+    yield from filter(None, map(node.write_obstacle, sorted(guest.storages)))
     for storage in sorted(guest.storages & node.unknown_sharing):
         yield Doubt(node.name, f"the shared flag of third-party storage {storage}")
     if node.machinery is None:

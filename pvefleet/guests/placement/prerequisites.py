@@ -38,6 +38,7 @@ from pvefleet.guests.placement.volume_fit import (
     volume_obstacles,
 )
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.guests.storages import storages_of
 
 
 def start_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:
@@ -45,7 +46,10 @@ def start_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:
     yield from volume_obstacles(facts, guest)
     needs = needs_of(facts, guest)
     if isinstance(needs, Needs) and not guest.outside:
-        for obstacle in can_start(replace(needs, devices=()), target_node(facts, guest.node)).obstacles:
+        node = target_node(facts, guest.node)
+        if node.stopped_storages and guest.conf:
+            yield from filter(None, map(node.write_obstacle, sorted(storages_of(guest.conf) - needs.storages)))
+        for obstacle in can_start(replace(needs, devices=()), node).obstacles:
             yield with_remedy(facts, guest, guest.node, obstacle)
 
 

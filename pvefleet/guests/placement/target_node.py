@@ -7,15 +7,16 @@ from copy import copy
 from dataclasses import dataclass, field
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.nodes.thin_pools import PoolFault, stopped_storages
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.target_only import Pool, pool_of
-from pvefleet.cluster.runs.storage import run_storage_problem
+from pvefleet.cluster.runs.storage import write_problem
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import LocalFiles, Qemu
 from pvefleet.facts.guests.room import DeviceMapping, HostResources
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.guests.needs import Needs
-from pvefleet.guests.placement.fit import Fit
+from pvefleet.guests.placement.fit import Fit, Need, Obstacle
 from pvefleet.storage.types import is_sharing_unknown
 
 _MIN_RESERVE = 2**30
@@ -41,7 +42,8 @@ class TargetNode:
         allowed: guests may be placed on the node. Otherwise only its replicas are reported.
         replicas: the guests that have a replication job to the node.
         cluster_jobs: the IDs of the replication jobs to all nodes.
-        storage_problem: why the node cannot store a run, and so should receive no guest; empty if none is known.
+        storage_problem: why the node cannot write, and so should receive no guest; empty if no reason is known.
+        stopped_storages: the storages whose thin pool stops writes.
         unknown_sharing: the third-party storages that may be shared or local.
         fits: the answers that :func:`pvefleet.guests.placement.node_fit.can_start` has given for the node.
     """
@@ -62,6 +64,7 @@ class TargetNode:
     replicas: frozenset[int] = frozenset()
     cluster_jobs: frozenset[str] | None = None
     storage_problem: str = ""
+    stopped_storages: Mapping[str, PoolFault] = field(default_factory=dict)
     unknown_sharing: frozenset[str] = frozenset()
     fits: dict[tuple[object, ...], Fit] = field(init=False, default_factory=dict)
 
@@ -90,6 +93,14 @@ class TargetNode:
                 why = f"the guest needs {needed:.1f} GiB in ZFS pool {pool}, but only {free:.1f} GiB is available"
                 return why + _reservation_advice(self.pool, pool)
         return ""
+
+    def write_obstacle(self, storage: str) -> Obstacle | None:
+        """Return why no volume can be written on *storage*, or None if no reason is known."""
+        fault = self.stopped_storages.get(storage)
+        if fault is None:
+            return None
+        why = f"storage {storage} cannot be written: {fault.message}"
+        return Obstacle(why, Need.STORAGE, (storage,), fault.finding().advice)
 
     def reserve(self, guest: Needs, *, start: bool, source: Pool | None = None) -> None:
         """Subtract the guest's memory and space from the capacity.
@@ -151,6 +162,7 @@ def target_node(facts: ClusterFacts, name: str) -> TargetNode:
 def _read(facts: ClusterFacts, name: str) -> TargetNode:
     node = _as_configured(facts, name) if facts.is_config_only else _as_polled(facts, name)
     storages = replication_view(facts).storages or {}
+    node.stopped_storages = stopped_storages(facts, name)
     node.unknown_sharing = frozenset(storage.id for storage in storages.values() if is_sharing_unknown(storage))
     return node
 
@@ -170,7 +182,7 @@ def _as_polled(facts: ClusterFacts, name: str) -> TargetNode:
         qemu=room.qemu.value,
         files=room.files.value,
         host_paths=room.host_paths.value,
-        storage_problem=run_storage_problem(facts, name),
+        storage_problem=write_problem(facts, name),
     )
 
 

@@ -90,7 +90,7 @@ class RepairDatabase(Procedure[RepairPremise]):
 
     name: ClassVar[str] = "node.repair-db"
     reads: ClassVar[frozenset[Section]] = _STEP_READS | {EVIDENCE, GUESTS, HA, REPLICATION}
-    traits = Traits(next_task="cluster.status")
+    traits = Traits(next_task="cluster.status", edits_cluster_files=False)
 
     node: str
     repair_id: str

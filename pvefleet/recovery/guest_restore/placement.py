@@ -177,6 +177,8 @@ class Placer:
                 return f"storage {name} does not respond on {node}"
             if name not in active:
                 return f"storage {name} is not active on {node}"
+            if unwritable := self._nodes[node].write_obstacle(name):
+                return unwritable.why
         return ""
 
     def _space_problem(self, backup: ChosenBackup, node: str) -> str:

@@ -43,7 +43,6 @@ from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.copy_estimate import estimate_restore
 from pvefleet.guests.steps.downtime import LONG_SECONDS
 from pvefleet.guests.steps.pending_imports import stale_import_findings
-from pvefleet.guests.thin_pools import unwritable_pool_findings
 from pvefleet.recovery.guest_restore import notes, steps
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.decide import Decision, decide_restore, restore_row
@@ -131,9 +130,6 @@ class RestoreGuests(Procedure[Premise]):
         yield from timeout_findings(facts, vmids, decision.guests)
         remarks = set(self.choice.remarks)
         yield from (finding for finding in decision.findings if finding not in remarks)
-        pending = (guest for guest in decision.guests if not guest.is_restored)
-        writes = ((guest.vmid, guest.node, dict(guest.targets)) for guest in pending)
-        yield from unwritable_pool_findings(facts, writes, "to restore them elsewhere, pass --to or --storage")
         places = (place for guest in decision.guests for place in steps.volume_places(guest))
         yield from stale_import_findings(facts, places)
 

@@ -1,0 +1,56 @@
+"""What every plan reports about nodes that cannot write to /etc/pve or to a thin pool. No I/O.
+
+Such a fault blocks a plan only where the plan writes. The engine decides that for /etc/pve, and the procedure for the
+storages of its guests. :mod:`pvefleet.engine.lease_storage` does the same for the root disk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from pvefleet.cluster.nodes.thin_pools import stopped_pools
+from pvefleet.cluster.nodes.write_failures import database_error_findings
+from pvefleet.cluster.runs.report import GuestMove, PlannedStep
+from pvefleet.core.advice import Fix, next_steps
+from pvefleet.core.finding import Finding
+from pvefleet.engine.lease_storage import acting_nodes, is_rescue
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+
+
+def write_faults(facts: ClusterFacts) -> tuple[Finding, ...]:
+    """Return a finding for each pmxcfs and each thin pool of the cluster that stops writes."""
+    findings: list[Finding] = []
+    for node in facts.responding_nodes:
+        findings += database_error_findings(node)
+        findings += (fault.finding() for fault in stopped_pools(node))
+    return tuple(findings)
+
+
+def rejected_writes(
+    facts: ClusterFacts,
+    procedure: Procedure[Any],
+    premise: Any,
+    lanes: Sequence[Lane],
+    planned: Sequence[PlannedStep],
+    moves: Sequence[GuestMove],
+) -> tuple[Finding, ...]:
+    """Return a finding for each node that must write to /etc/pve although its pmxcfs rejects writes."""
+    # Stopping guests and nodes must remain possible.
+    if procedure.allowed_in_split_brain:
+        return ()
+    ids = {step.id for step in planned}
+    steps = [step for lane in lanes for step in lane.steps if step.id in ids]
+    every_step_writes = procedure.traits.edits_cluster_files and not is_rescue(procedure, premise)
+    writers = set(acting_nodes(step for step in steps if every_step_writes or step.targets))
+    writers.update(move.target for move in moves)
+    writers.update(node for step in steps if step.consequences for _, node in step.consequences.migrates)
+    nodes = (node for node in facts.responding_nodes if node.name in writers)
+    return tuple(finding for node in nodes for finding in database_error_findings(node))
+
+
+def fix_for_rejected_writes(facts: ClusterFacts) -> Fix:
+    """Return the fix of the first pmxcfs that rejects writes, for a refusal that has no advice of its own."""
+    finding = next((finding for node in facts.responding_nodes for finding in database_error_findings(node)), None)
+    return next_steps(finding.advice, finding.code) if finding else ()
