@@ -8,7 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 BIN := .venv/bin
 RUNNER := $(BIN)/python -m tests.runner
-SHELLCHECK = shellcheck .ci/run setup/*.sh lab/zfs_image/*.sh && find pvefleet -name '*.sh' -exec shellcheck --shell=dash {} +
+SHELLCHECK = shellcheck .ci/run setup/*.sh lab/zfs_image/*.sh lab/own_kernel/*.sh && find pvefleet -name '*.sh' -exec shellcheck --shell=dash {} +
 UV := .venv-lock/bin/uv
 COMPILE := $(UV) pip compile --quiet --universal --python-version 3.11 --fork-strategy fewest --generate-hashes \
 	--custom-compile-command "make lock" pyproject.toml

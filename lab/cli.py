@@ -52,6 +52,7 @@ _HELP = {
     "osds": "The number of OSDs on each node with --ceph: 1 (the default) or 2.",
     "zfs": "Run real OpenZFS in a small VM on each node. The first start compiles it, which takes 5 to 15 minutes.",
     "systemd": "Boot real systemd and journald on each node. This requires root and cgroup v2.",
+    "kernel": "Start one standalone node with its own kernel, and with real LVM-thin, Btrfs, NFS and softdog.",
     "token": "The corosync token timeout in ms; default: 3000, or more with over 24 nodes.",
     "block": "The address block: node N is at 127.BLOCK.1.N:2222 on link 0, and in the next block on link 1.",
     "state": "The lab's directory.",
@@ -108,6 +109,7 @@ def up(
     osds: str = "",
     zfs: bool = False,
     systemd: bool = False,
+    kernel: bool = False,
 ) -> None:
     """Start a lab cluster on this workstation.
 
@@ -133,9 +135,11 @@ def up(
         ceph=int(osds or ceph),
         zfs=zfs,
         systemd=systemd,
+        kernel=kernel,
         report=report,
     )
-    report(f"ready: {lab.names[0]} to {lab.names[-1]}, inventory {state}/hosts.toml")
+    names = lab.names[0] if kernel else f"{lab.names[0]} to {lab.names[-1]}"
+    report(f"ready: {names}, inventory {state}/hosts.toml")
     print(f"next: PVEFLEET_HOSTS={shlex.quote(f'{state}/hosts.toml')} {OPERATOR_PROGRAM} cluster.status")
 
 
@@ -155,7 +159,9 @@ def status(_c: Context, state: str = DEFAULT_STATE) -> None:
     shape = "no cluster" if spec.blank else "one cluster with Ceph" if spec.ceph else "one cluster"
     shape += ", real ZFS" if spec.zfs else ""
     shape += ", real systemd" if spec.systemd else ""
-    print(f"{spec.nodes} nodes, {shape}, Proxmox VE {spec.pve} emulated, pid {lab_status['pid']}")
+    shape += ", real kernel" if spec.kernel else ""
+    size = "1 node" if spec.nodes == 1 else f"{spec.nodes} nodes"
+    print(f"{size}, {shape}, Proxmox VE {spec.pve} emulated, pid {lab_status['pid']}")
     print(f"inventory {state}/hosts.toml")
     width = max(map(len, lab.names))
     print(f"{'NODE':<{width}} {'STATE':<8} {'PID':>7}  {'LINK 0':<6} {'LINK 1':<6} {'FROM HERE':<16} FAULTS")

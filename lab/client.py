@@ -71,6 +71,7 @@ class Lab:
         ceph: int = 0,
         zfs: bool = False,
         systemd: bool = False,
+        kernel: bool = False,
         tied: bool = False,
         report: Callable[[str], None] = lambda _line: None,
     ) -> Lab:
@@ -92,14 +93,30 @@ class Lab:
             ceph: the number of OSDs on each node; 0 for a lab without Ceph.
             zfs: run real OpenZFS in a storage VM on each node.
             systemd: boot real systemd and journald on each node. This requires root.
+            kernel: start one standalone node with its own kernel. *nodes*, *blank*, *guests* and *ha* have no effect.
             tied: stop the lab when this process exits, even if the process is killed.
             report: receives one progress line for each step.
 
         Raises:
             LabError: a prerequisite is missing, a lab is already running in the directory, or the lab failed to start.
         """
+        if kernel:
+            nodes, blank = 1, True
         spec = LabSpec(
-            nodes, pve, blank, guests, token, block, prefix, scale, ha, haste, ceph=ceph, zfs=zfs, systemd=systemd
+            nodes,
+            pve,
+            blank,
+            guests,
+            token,
+            block,
+            prefix,
+            scale,
+            ha,
+            haste,
+            ceph=ceph,
+            zfs=zfs,
+            systemd=systemd,
+            kernel=kernel,
         )
         return cls.of(spec, state_dir, tied=tied, report=report)
 
@@ -113,7 +130,13 @@ class Lab:
             cgroups.own_group()
         image = zfs_image.ensure(rootfs.cache_dir(), report) if spec.zfs else None
         base = rootfs.ensure(
-            spec.suite, rootfs.cache_dir(), report, ceph=bool(spec.ceph), zfs=spec.zfs, systemd=spec.systemd
+            spec.suite,
+            rootfs.cache_dir(),
+            report,
+            ceph=bool(spec.ceph),
+            zfs=spec.zfs,
+            systemd=spec.boots_systemd,
+            kernel=spec.kernel,
         )
         state = StateDir(Path(state_dir).absolute())
         lock = state.claim()

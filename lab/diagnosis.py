@@ -6,6 +6,7 @@ from pathlib import Path
 
 from lab.errors import LabError, TimedOut
 from lab.machine import Machine
+from lab.node import CONSOLE
 from lab.pve.journal import read
 from lab.pve.layout import LOG_DIR
 from lab.site import Site
@@ -34,6 +35,9 @@ def _node_report(machine: Machine) -> list[str]:
     log_dir = machine.root / LOG_DIR.relative_to("/")
     for unit in _UNITS:
         lines += [f"   {entry.when:.3f} {entry.ident}: {entry.message}" for entry in read((unit,), log_dir)[-_LINES:]]
+    console = machine.root / CONSOLE.lstrip("/")
+    if console.exists():
+        lines += [f"   console: {line}" for line in console.read_text(errors="replace").splitlines()[-2 * _LINES :]]
     return lines
 
 

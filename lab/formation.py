@@ -177,7 +177,7 @@ def wait_for_startall(site: Site, limit: float) -> None:
     Raises:
         LabError: the wait timed out.
     """
-    _wait_for_nodes(site, partial(_check_startall, systemd=site.spec.systemd), limit)
+    _wait_for_nodes(site, partial(_check_startall, systemd=site.spec.boots_systemd), limit)
 
 
 def _wait_for_nodes(site: Site, check: Callable[[Machine], str], limit: float) -> None:

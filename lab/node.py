@@ -15,6 +15,7 @@ import sys
 from pathlib import Path
 
 from lab import load, mounts, network, systemd_boot
+from lab.pve.layout import OWN_KERNEL
 
 INIT = ("/usr/bin/python3", "/usr/lib/pvelab/main.py", "init")
 ENVIRONMENT = {
@@ -52,8 +53,10 @@ def main() -> None:
     _mount_all(root)
     _mount_shared(root)
     mounts.pivot_into(root)
-    subprocess.run(["ip", "-batch", "-"], input=network.node_batch(node_id, last_id), text=True, check=True)
-    init = systemd_boot.prepare() if group else INIT
+    init: tuple[str, ...] = (str(OWN_KERNEL),)
+    if not OWN_KERNEL.exists():
+        subprocess.run(["ip", "-batch", "-"], input=network.node_batch(node_id, last_id), text=True, check=True)
+        init = systemd_boot.prepare() if group else INIT
     print("booting", flush=True)
     _use_console()
     os.execve(init[0], init, ENVIRONMENT)
@@ -66,8 +69,10 @@ def _mount_all(root: Path) -> None:
     mounts.mount("sysfs", root / "sys", mounts.MS_RDONLY | mounts.MS_NOSUID | mounts.MS_NODEV | mounts.MS_NOEXEC)
     dev = root / "dev"
     mounts.mount("tmpfs", dev, mounts.MS_NOSUID, "mode=755,size=64k")
-    for device in _DEVICES:
+    has_own_kernel = (root / OWN_KERNEL.relative_to("/")).exists()
+    for device in (*_DEVICES, "net/tun") if has_own_kernel else _DEVICES:
         if Path("/dev", device).exists():
+            (dev / device).parent.mkdir(exist_ok=True)
             (dev / device).touch()
             mounts.bind(f"/dev/{device}", dev / device)
     for link, target in _DEVICE_LINKS.items():

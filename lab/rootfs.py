@@ -37,6 +37,18 @@ CEPH_PACKAGES = ("ceph-mon", "ceph-mgr", "ceph-osd")
 ZFS_PACKAGES = ("qemu-system-x86",)
 """The packages that a node needs to run its storage VM."""
 SYSTEMD_PACKAGES = ("dbus", "libpam-systemd")
+KERNEL_PACKAGES = (
+    "user-mode-linux",
+    "tcc",
+    "kmod",
+    "udev",
+    "lvm2",
+    "thin-provisioning-tools",
+    "e2fsprogs",
+    "btrfs-progs",
+    "nfs-kernel-server",
+)
+"""The kernel of a node that has its own, and the programs for its storages."""
 OPTIONS = (
     "--variant=minbase",
     "--format=tar",
@@ -56,16 +68,20 @@ def cache_dir() -> Path:
     return Path(configured) if configured else Path.home() / ".cache" / "pvefleet-lab"
 
 
-def packages(suite: str, *, ceph: bool = False, zfs: bool = False, systemd: bool = False) -> tuple[str, ...]:
+def packages(
+    suite: str, *, ceph: bool = False, zfs: bool = False, systemd: bool = False, kernel: bool = False
+) -> tuple[str, ...]:
     """Return the packages that are installed in addition to Debian's minimal base system."""
-    return (*PACKAGES, FUSE_LIBRARY[suite], *CEPH_PACKAGES * ceph, *ZFS_PACKAGES * zfs, *SYSTEMD_PACKAGES * systemd)
+    optional = (*CEPH_PACKAGES * ceph, *ZFS_PACKAGES * zfs, *SYSTEMD_PACKAGES * systemd, *KERNEL_PACKAGES * kernel)
+    return (*PACKAGES, FUSE_LIBRARY[suite], *optional)
 
 
-def location(suite: str, cache: Path, *, ceph: bool = False, zfs: bool = False, systemd: bool = False) -> Path:
+def location(
+    suite: str, cache: Path, *, ceph: bool = False, zfs: bool = False, systemd: bool = False, kernel: bool = False
+) -> Path:
     """Return the directory of a root file system. Its name depends on the package list and on the owner."""
-    recipe = "\n".join(
-        [*packages(suite, ceph=ceph, zfs=zfs, systemd=systemd), *OPTIONS, *EXCLUDED_PATHS, platform.machine()]
-    )
+    included = packages(suite, ceph=ceph, zfs=zfs, systemd=systemd, kernel=kernel)
+    recipe = "\n".join([*included, *OPTIONS, *EXCLUDED_PATHS, platform.machine()])
     owner = "root" if host.is_root() else f"user{os.geteuid()}"
     return cache / f"{suite}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}-{owner}"
 
@@ -78,6 +94,7 @@ def ensure(
     ceph: bool = False,
     zfs: bool = False,
     systemd: bool = False,
+    kernel: bool = False,
 ) -> Path:
     """Return the directory of the root file system, and build it first if it is not in the cache.
 
@@ -88,20 +105,27 @@ def ensure(
         ceph: include Ceph's daemons.
         zfs: include QEMU for the storage VM.
         systemd: include D-Bus and login sessions for real systemd.
+        kernel: include User-Mode Linux, LVM, Btrfs and NFS.
 
     Raises:
         LabError: mmdebstrap is missing or failed.
     """
-    entry = location(suite, cache, ceph=ceph, zfs=zfs, systemd=systemd)
+    entry = location(suite, cache, ceph=ceph, zfs=zfs, systemd=systemd, kernel=kernel)
 
     def build(target: Path, scratch: Path, lock: int) -> None:
         mmdebstrap = host.tool("mmdebstrap", "mmdebstrap")
-        extra, seconds = (" with Ceph", 120) if ceph else (" with QEMU", 60) if zfs else ("", 30)
+        extra, seconds = "", 30
+        if ceph:
+            extra, seconds = " with Ceph", 120
+        elif zfs:
+            extra, seconds = " with QEMU", 60
+        elif kernel:
+            extra, seconds = " with User-Mode Linux", 60
         report(f"building the root file system (Debian {suite}{extra}); first start only, about {seconds} s")
         _build(
             mmdebstrap,
             suite,
-            packages(suite, ceph=ceph, zfs=zfs, systemd=systemd),
+            packages(suite, ceph=ceph, zfs=zfs, systemd=systemd, kernel=kernel),
             target,
             scratch,
             lock,

@@ -41,11 +41,15 @@ from lab.forward import Forwarder, Route
 from lab.launch import BMC
 from lab.machine import Machine
 from lab.node import INIT
+from lab.own_kernel import samples as kernel_samples
+from lab.own_kernel.install import install as install_own_kernel
 from lab.pve.layout import STORAGE_VM_IMAGE
 from lab.pve.storage_vm.service import BOOT_TIMEOUT
 from lab.site import Site
 from lab.spec import LINKS, MAX_SMALL_LAB_NODES, LabSpec
 from lab.state import StateDir
+
+_KERNEL_BOOT_SECONDS = 300.0
 
 
 def main() -> None:
@@ -121,13 +125,15 @@ def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: 
     site.build()
     site.add_bmcs({node: listener for node, link, listener in listeners if link == BMC}, state_dir)
     public_key = formation.make_identity(next(iter(site.machines.values())), state_dir)
-    formation.install(site, partial(install_node, systemd=spec.systemd), public_key, state_dir)
+    formation.install(site, partial(install_node, systemd=spec.boots_systemd), public_key, state_dir)
+    if spec.kernel:
+        site.on_all(lambda machine: install_own_kernel(machine.root, rootfs, machine.spec.id))
     if spec.zfs:
         site.on_all(partial(_add_storage_vm, image=config["image"]))
     if not spec.blank:
         formation.configure(site)
     deferred_units = staged_start.defer_units(site) if spec.nodes > MAX_SMALL_LAB_NODES and not spec.blank else ()
-    send(progress=f"created {spec.nodes} disks and the network switch")
+    send(progress=f"created {'1 disk' if spec.nodes == 1 else f'{spec.nodes} disks'} and the network switch")
     operations: dict[str, Callable[..., Any]] = {
         **site.operations(),
         "settle": partial(formation.wait_ready, site),
@@ -140,12 +146,14 @@ def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: 
     site.on_all(Machine.switch_on)
     hardware.start_monitor(site)
     forwarder.start()
-    send(progress=f"{spec.nodes} nodes are booting")
+    send(progress="the node is booting" if spec.nodes == 1 else f"{spec.nodes} nodes are booting")
     try:
         if spec.zfs:
             versions = site.on_all(_wait_for_pool)
             send(progress=f"the storage VMs run OpenZFS {versions[0]}")
-        _wait_for_cluster(site, deferred_units, send, limit=60.0 + 3 * spec.nodes)
+        _wait_for_cluster(
+            site, deferred_units, send, limit=_KERNEL_BOOT_SECONDS if spec.kernel else 60.0 + 3 * spec.nodes
+        )
     except LabError as error:
         raise LabError(f"{error}; {diagnosis.write_report(site, state_dir.diagnosis)}") from None
     if not spec.blank:
@@ -162,6 +170,10 @@ def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: 
             ):
                 if count:
                     send(progress=f"{label}: {count}")
+    if spec.kernel:
+        send(progress="the node has booted its own kernel")
+        site.on_all(kernel_samples.create)
+        send(progress="created the storages and the guests")
     if spec.ceph:
         send(progress="setting up Ceph")
         ceph_cluster.create(site, state_dir.diagnosis)

@@ -15,6 +15,7 @@ from lab import bmc, load, packages, simulated_output
 from lab.errors import LabError
 from lab.forward import Forwarder
 from lab.machine import DISK_SIZE, DISK_SIZE_WITH_POOL, Machine
+from lab.own_kernel.machine import UNSUPPORTED_FAULTS, KernelMachine
 from lab.spec import LINKS, LabSpec
 from lab.state import StateDir
 from lab.switch import Switch
@@ -44,14 +45,15 @@ class Site:
         self._groups: tuple[tuple[str, ...], ...] = ()
         self.changing = threading.RLock()
         self.qnetd: Machine | None = None
+        kind = KernelMachine if spec.kernel else Machine
         self.machines = {
-            node.name: Machine(node, last_id=spec.nodes, switch=self._switch, cgroup=cgroup) for node in spec.members
+            node.name: kind(node, last_id=spec.nodes, switch=self._switch, cgroup=cgroup) for node in spec.members
         }
 
     def build(self) -> None:
         """Create the switch and every node's disk."""
         self._switch.build(self.spec.members)
-        size = DISK_SIZE_WITH_POOL if self.spec.zfs else DISK_SIZE
+        size = DISK_SIZE_WITH_POOL if self.spec.zfs or self.spec.kernel else DISK_SIZE
         self.on_all(lambda machine: machine.insert_disk(self._rootfs, size))
 
     def add_qnetd(self) -> Machine:
@@ -96,7 +98,10 @@ class Site:
             self.uninstall,
             self.install,
         )
-        return {method.__name__: method for method in methods}
+        operations: dict[str, Callable[..., Any]] = {method.__name__: method for method in methods}
+        if self.spec.kernel:
+            operations |= dict.fromkeys(UNSUPPORTED_FAULTS, _refuse_fault)
+        return operations
 
     def machine(self, name: str) -> Machine:
         """Return the node or the QNetd host with this name.
@@ -257,6 +262,10 @@ class Site:
         with self.changing:
             self._switch.part([])
             self._groups = ()
+
+
+def _refuse_fault(**_arguments: object) -> None:
+    raise LabError("a lab with a real kernel does not support this fault. Use a lab without --kernel")
 
 
 def _validate_links(links: Sequence[int]) -> tuple[int, ...]:

@@ -87,6 +87,7 @@ class LabSpec:
         ceph: the number of OSDs on each node; 0 for a lab without Ceph.
         zfs: each node runs real OpenZFS in a storage VM.
         systemd: each node boots real systemd and journald.
+        kernel: the lab is one standalone node that boots its own kernel, with real LVM, Btrfs, NFS and softdog.
     """
 
     nodes: int = 3
@@ -105,6 +106,7 @@ class LabSpec:
     ceph: int = 0
     zfs: bool = False
     systemd: bool = False
+    kernel: bool = False
 
     def __post_init__(self) -> None:
         """Validate the settings before anything is started.
@@ -112,7 +114,9 @@ class LabSpec:
         Raises:
             LabError: a value is out of range. The message names the value.
         """
-        if not MIN_NODES <= self.nodes <= MAX_NODES:
+        if self.kernel:
+            self._check_kernel_lab()
+        elif not MIN_NODES <= self.nodes <= MAX_NODES:
             raise LabError(f"a lab has {MIN_NODES} to {MAX_NODES} nodes, not {self.nodes}")
         if self.pve not in RELEASES:
             raise LabError(f"the lab cannot emulate Proxmox VE {self.pve}; choose from {', '.join(RELEASES)}")
@@ -143,6 +147,19 @@ class LabSpec:
             component = "ZFS" if self.zfs else "systemd"
             raise LabError(f"a lab with real {component} has at most {MAX_SMALL_LAB_NODES} nodes, not {self.nodes}")
 
+    def _check_kernel_lab(self) -> None:
+        if self.nodes != 1 or not self.blank:
+            raise LabError("a lab with a real kernel is one standalone node")
+        if self.ceph or self.zfs or self.systemd:
+            raise LabError("--kernel cannot be combined with --ceph, --zfs or --systemd")
+        if self.suite != "trixie":
+            raise LabError(f"a lab with a real kernel runs Debian 13, so it cannot emulate Proxmox VE {self.pve}")
+
+    @property
+    def boots_systemd(self) -> bool:
+        """Whether PID 1 of the nodes is real systemd."""
+        return self.systemd or self.kernel
+
     @property
     def token_ms(self) -> int:
         """The token timeout for corosync.conf."""
@@ -155,8 +172,8 @@ class LabSpec:
 
     @property
     def ha_scale(self) -> float:
-        """The factor applied to HA delays. A large lab uses the real delays, to limit the load of the HA rounds."""
-        return self.scale if self.nodes <= MAX_SMALL_LAB_NODES else max(1.0, self.scale)
+        """The factor applied to HA delays. A large or slow lab uses the real delays, to limit the load of HA."""
+        return max(1.0, self.scale) if self.kernel or self.nodes > MAX_SMALL_LAB_NODES else self.scale
 
     @property
     def suite(self) -> str:

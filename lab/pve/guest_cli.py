@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from . import arguments, cfs, guest_config, guests, locking, storage, tasks, volumes
 from .cfs import CommandError
 from .guests import QEMU, Kind
-from .layout import ETC_PVE, NodeSettings, node_name
+from .layout import ETC_PVE, OWN_KERNEL, NodeSettings, node_name
 from .replication import config as replication_config
 from .tasks import Task
 from .zfs_plugin import ZfsPlugin
@@ -94,6 +94,10 @@ def allocate(value: str, number: int, options: Options, *, container: bool) -> s
         volume = storage.volume(text.split(",")[0], storages)
         if volume.id not in taken and not (volume.storage.has_content and storage.exists(volume, zfs)):
             storage.allocate(volume, volumes.size(value), zfs)
+            if container and OWN_KERNEL.exists():
+                from .real import containers
+
+                containers.format_volume(volume)
             return text
     raise CommandError("unable to find free volume name")
 

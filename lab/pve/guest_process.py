@@ -135,9 +135,18 @@ def _start_writer(vmid: str, disks: list[str]) -> None:
     threading.Thread(target=write_records, args=(vmid, disks), daemon=True).start()
 
 
+def _mount_volumes(volumes: list[str]) -> None:
+    sys.path.insert(0, str(Path(__file__).parents[2]))
+    from lab.pve.real.containers import mount_volumes
+
+    mount_volumes(volumes)
+
+
 def main() -> None:
     """Represent a guest until it is stopped. The arguments are the guest type (`qemu` or `lxc`) and the VMID."""
     kind, vmid = sys.argv[1:3]
+    if volumes := os.environ.get("PVELAB_MOUNTS"):
+        _mount_volumes(volumes.split("\n"))
     set_command_line(os.environ["PVELAB_SHOWN"].split("\n"))
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     if disks := os.environ.get("PVELAB_DISKS"):

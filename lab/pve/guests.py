@@ -12,7 +12,7 @@ from pathlib import Path
 
 from . import durations, guest_writer, service_manager
 from .cfs import CommandError, read_once
-from .layout import ETC_PVE, LIB, node_name
+from .layout import ETC_PVE, LIB, OWN_KERNEL, node_name
 from .process import PATH
 
 PIDS = {"qemu": Path("/run/qemu-server"), "lxc": Path("/run/pvelab/lxc")}
@@ -106,9 +106,12 @@ def start(kind: Kind, vmid: int, options: dict[str, str]) -> None:
     padding = sum(len(arg.encode()) + 1 for arg in command_line) - sum(len(arg) + 1 for arg in argv) - 1
     argv.append("x" * max(padding, 0))
     (pid_file.parent / f"{vmid}.qmp").unlink(missing_ok=True)
-    process_id = _spawn_detached(
-        argv, {"PVELAB_SHOWN": "\n".join(command_line), "PVELAB_DISKS": "\n".join(_written_disks(options))}
-    )
+    variables = {"PVELAB_SHOWN": "\n".join(command_line), "PVELAB_DISKS": "\n".join(_written_disks(options))}
+    if kind is LXC and OWN_KERNEL.exists():
+        from .real import containers
+
+        variables["PVELAB_MOUNTS"] = "\n".join(containers.activate_volumes(options))
+    process_id = _spawn_detached(argv, variables)
     _wait_until_started(kind, vmid, process_id, command_line[0])
     pid_file.write_text(f"{process_id}\n")
     name = f"{vmid}.scope" if kind is QEMU else f"pve-container@{vmid}.service"

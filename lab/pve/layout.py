@@ -20,6 +20,8 @@ LOG_DIR = Path("/var/log/pvelab")
 ZFS_DIR = Path("/var/lib/pvelab/zfs")
 STORAGE_VM_IMAGE = Path("/usr/lib/pvelab/storage-vm-image")
 """The kernel and initramfs of the node's storage VM. The directory exists only in a lab with real ZFS."""
+OWN_KERNEL = Path("/usr/lib/pvelab/power_on.sh")
+"""The script that runs the node's own kernel. It exists only in a lab with a real kernel."""
 ETC_PVE = Path("/etc/pve")
 COROSYNC_CONF = Path("/etc/corosync/corosync.conf")
 PMXCFS_DIR = Path("/var/lib/pve-cluster")

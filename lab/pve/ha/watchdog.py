@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import selectors
 import signal
@@ -14,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from lab.pve.layout import NodeSettings
+from lab.pve.layout import OWN_KERNEL, NodeSettings
 
 from . import versions
 from .timing import Timing
@@ -24,6 +25,9 @@ ACTIVE = Path("/run/watchdog-mux.active")
 DEVICE = Path("/run/pvelab/watchdog0")
 CLOSE, ALIVE = b"V", b"\0"
 ROUND = 1.0
+_SOFTDOG = "/dev/watchdog"
+_SOFTDOG_SECONDS = 10
+_WDIOC_SETTIMEOUT = 0xC0045706
 
 
 class Watchdog:
@@ -125,6 +129,23 @@ class Mux:
         self.updating = False
 
 
+class Softdog:
+    """The watchdog of a node with its own kernel. It resets the node unless it is updated, even without any client."""
+
+    def __init__(self) -> None:
+        self._device = os.open(_SOFTDOG, os.O_WRONLY)
+        fcntl.ioctl(self._device, _WDIOC_SETTIMEOUT, struct.pack("i", _SOFTDOG_SECONDS))
+
+    def update(self) -> None:
+        """Restart the timer."""
+        os.write(self._device, ALIVE)
+
+    def disable(self) -> None:
+        """Stop the timer."""
+        os.write(self._device, CLOSE)
+        os.close(self._device)
+
+
 def main(_argv: list[str]) -> int:
     """Run watchdog-mux until SIGTERM."""
     settings = NodeSettings.load()
@@ -133,12 +154,22 @@ def main(_argv: list[str]) -> int:
         syslog.syslog(syslog.LOG_ERR, "watchdog active - unable to restart watchdog-mux")
         return 1
     syslog.syslog(syslog.LOG_INFO, "Watchdog driver 'Software Watchdog', version 0")
-    mux = Mux(Timing(settings.ha_scale), syslog.syslog, names_pids=versions.of(settings.pve) >= (5, 1, 2))
-    _serve(mux)
+    mux = Mux(Timing(settings.ha_scale), _log, names_pids=versions.of(settings.pve) >= (5, 1, 2))
+    softdog = Softdog() if OWN_KERNEL.exists() else None
+    _serve(mux, softdog)
+    if softdog and mux.updating and not mux.active:
+        softdog.disable()
     return 0
 
 
-def _serve(mux: Mux) -> None:
+def _log(message: str) -> None:
+    """Log a message that precedes a reset. A node with its own kernel would lose it without a sync."""
+    syslog.syslog(message)
+    if OWN_KERNEL.exists():
+        os.spawnlp(os.P_NOWAIT, "journalctl", "journalctl", "--sync")
+
+
+def _serve(mux: Mux, softdog: Softdog | None) -> None:
     stopping: list[int] = []
     signal.signal(signal.SIGTERM, lambda number, _frame: stopping.append(number))
     SOCKET.unlink(missing_ok=True)
@@ -154,7 +185,7 @@ def _serve(mux: Mux) -> None:
         selector.register(listener, selectors.EVENT_READ)
         selector.register(wake, selectors.EVENT_READ)
         while not stopping:
-            for key, _ in selector.select(ROUND if mux.active else None):
+            for key, _ in selector.select(ROUND if mux.active or softdog else None):
                 now = time.monotonic()
                 if key.fileobj is listener:
                     connection, _ = listener.accept()
@@ -165,6 +196,8 @@ def _serve(mux: Mux) -> None:
                     selector.unregister(connections[key.fd])
                     connections.pop(key.fd).close()
             _update_device(mux)
+            if softdog and mux.updating:
+                softdog.update()
     if not mux.active:
         SOCKET.unlink(missing_ok=True)
 

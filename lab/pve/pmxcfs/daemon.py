@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import sqlite3
 import syslog
 import threading
 import time
@@ -53,6 +54,7 @@ class Daemon:
         self.kvstore = KvStore(self.members, settings.links[0], self._send_status)
         self.lock = self.dfsm.lock
         self._statistics = Statistics(settings.name, self._storage_cfg, legacy_keys=settings.pve.startswith("8"))
+        self._database_failed = False
         self._dcdb: Group | None = None
         self._status: Group | None = None
         self._quorum: Quorum | None = None
@@ -117,15 +119,23 @@ class Daemon:
         return pending.result
 
     def _apply_locally(self, operation: Operation) -> int:
+        """Apply an operation on a standalone node. After a failed commit, every write fails until pmxcfs restarts."""
         with self.lock:
+            if self._database_failed:
+                return -errno.EIO
             if operation.name == "unlock-request":
                 entry = self.memdb.lookup(operation.path)
                 if entry is None or not self._lock_expired(operation.path):
                     return 0
                 operation = Operation("unlock", operation.path, operation.mtime, target=entry.digest)
             result = operation.apply(self.memdb, self._nodeid())
-            if result >= 0:
-                self._store.save(self.memdb.last_change)
+            try:
+                if result >= 0:
+                    self._store.save(self.memdb.last_change)
+            except sqlite3.OperationalError as error:
+                log("database", "crit", f"commit transaction failed: {error}#010")
+                self._database_failed = True
+                return -errno.EIO
         return result
 
     def _lock_expired(self, path: str) -> bool:

@@ -19,27 +19,30 @@ from . import protocol
 
 Output = Callable[[bytes], object]
 
+_QEMU_ADDRESS = "127.0.0.1"
 _CONNECT_LOCK = Path("/run/lock/storage-vm")
 _READS_INPUT = frozenset({"recv", "receive", "load-key", "change-key", "keyformat=passphrase"})
 _STREAM_TRAILER = 2 * 312
 """The bytes of the two END records that complete the last snapshot and the replication stream."""
 
 
-def connect() -> socket.socket:
+def connect(address: str = _QEMU_ADDRESS) -> socket.socket:
     """Open a connection to the VM. Clients connect one at a time, because QEMU listens with a backlog of one."""
     with _CONNECT_LOCK.open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         connection = socket.socket()
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.connect(("127.0.0.1", protocol.PORT))
+        connection.connect((address, protocol.PORT))
         protocol.receive(connection)
     return connection
 
 
-def run(argv: Sequence[str], stdout: Output, stderr: Output, *, pass_stdin: bool = False) -> int:
+def run(
+    argv: Sequence[str], stdout: Output, stderr: Output, *, pass_stdin: bool = False, address: str = _QEMU_ADDRESS
+) -> int:
     """Run a command in the VM, and return its exit status."""
     try:
-        with connect() as connection:
+        with connect(address) as connection:
             protocol.send(connection, protocol.RUN, "\0".join(argv).encode())
             if pass_stdin:
                 threading.Thread(target=_pass_stdin, args=(connection,), daemon=True).start()
@@ -48,8 +51,8 @@ def run(argv: Sequence[str], stdout: Output, stderr: Output, *, pass_stdin: bool
             while (message := protocol.receive(connection))[0] != protocol.EXIT:
                 (stdout if message[0] == protocol.STDOUT else stderr)(message[1])
             return int(message[1])
-    except ConnectionError as error:
-        stderr(f"cannot reach the storage VM: {error}\n".encode())
+    except OSError as error:
+        stderr(f"cannot reach the VM: {error}\n".encode())
         return 1
 
 
@@ -61,12 +64,14 @@ def _pass_stdin(connection: socket.socket) -> None:
         protocol.send(connection, protocol.STDIN)
 
 
-def _print(data: bytes) -> None:
+def print_output(data: bytes) -> None:
+    """Write to standard output without buffering."""
     sys.stdout.buffer.write(data)
     sys.stdout.buffer.flush()
 
 
-def _print_error(data: bytes) -> None:
+def print_error(data: bytes) -> None:
+    """Write to standard error without buffering."""
     os.write(2, data)
 
 
@@ -76,13 +81,13 @@ def _send(argv: list[str]) -> int:
 
     def print_all_but_trailer(data: bytes) -> None:
         held.extend(data)
-        _print(bytes(held[:-_STREAM_TRAILER]))
+        print_output(bytes(held[:-_STREAM_TRAILER]))
         del held[:-_STREAM_TRAILER]
 
     # Only Proxmox's build of OpenZFS has -U.
-    status = run(["-Rpv" if arg == "-RpvU" else arg for arg in argv], print_all_but_trailer, _print_error)
+    status = run(["-Rpv" if arg == "-RpvU" else arg for arg in argv], print_all_but_trailer, print_error)
     time.sleep(seconds)
-    _print(bytes(held))
+    print_output(bytes(held))
     return status
 
 
@@ -91,8 +96,8 @@ def main(argv: list[str]) -> int:
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     program = Path(sys.argv[0]).name
     if program == "storage-vm":
-        return run(argv, _print, _print_error, pass_stdin=True)
+        return run(argv, print_output, print_error, pass_stdin=True)
     if [program, *argv[:1]] == ["zfs", "send"]:
         return _send([program, *argv])
     # Other commands must not consume the input of the shell loop that runs them.
-    return run([program, *argv], _print, _print_error, pass_stdin=not _READS_INPUT.isdisjoint(argv))
+    return run([program, *argv], print_output, print_error, pass_stdin=not _READS_INPUT.isdisjoint(argv))
