@@ -14,6 +14,8 @@ from lab.site import Site
 from lab.spec import CEPH_MONITORS, CEPH_POOL, link_address
 
 STATUS = "ceph status --format json"
+STORAGE = "ceph"
+"""The RBD storage on the pool."""
 SAMPLE_OBJECTS = tuple(f"sample-{number}" for number in range(8))
 """Objects in the pool. Each contains its own name."""
 _TIMEOUT = 180.0
@@ -22,7 +24,7 @@ _LOGS = "hostname; tail -n 60 /var/log/ceph/*.log /var/log/pvelab/ceph*"
 
 
 def create(site: Site, diagnosis: Path) -> None:
-    """Create the monitors, managers, OSDs and a pool. OSDs are numbered in the order of their nodes.
+    """Create the monitors, managers, OSDs, a pool and its storage. OSDs are numbered in the order of their nodes.
 
     Raises:
         LabError: Ceph did not become healthy. Its logs are then in the file *diagnosis*.
@@ -50,6 +52,7 @@ def _create(site: Site) -> None:
             manager.result()
     _wait(first, osds=len(machines) * site.spec.ceph)
     _shell(first, f"pveceph pool create {CEPH_POOL} --pg_num {_PLACEMENT_GROUPS}")
+    _shell(first, f"pvesm add rbd {STORAGE} --pool {CEPH_POOL} --content images,rootdir")
     _shell(first, " && ".join(f"echo {name} | rados -p {CEPH_POOL} put {name} -" for name in SAMPLE_OBJECTS))
     _wait(first)
 

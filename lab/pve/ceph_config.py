@@ -8,6 +8,7 @@ from . import cfs
 from .layout import ETC_PVE
 
 CONF = ETC_PVE / "ceph.conf"
+ADMIN_KEYRING = ETC_PVE / "priv/ceph.client.admin.keyring"
 DATA = Path("/var/lib/ceph")
 NOT_INSTALLED = Path("/etc/pvelab/ceph-not-installed")
 """Exists on a reinstalled node until `pveceph install` has run."""

@@ -1,19 +1,20 @@
 """The default storage backend. A volume is a plain file or directory, and a snapshot is a copy next to its volume.
 
 The copy has the name that the real storage gives the snapshot. The internal snapshots of a qcow2 file are hidden files.
-The module also provides `lvs` and `rbd ls -l`, because LVM-thin and RBD volumes have no storage path.
+A thin pool is a directory in that of its volume group, and an RBD namespace is a directory in that of its pool.
 """
 
 from __future__ import annotations
 
 import shutil
-import sys
 from pathlib import Path
 
 from .cfs import CommandError
-from .storage import FILE_BASED, POOL_OPTIONS, Backend, Storage, Volume, missing_snapshot
+from .storage import FILE_BASED, POOL_BASED, Backend, Storage, Volume, missing_snapshot
 
 _ROOT = Path("/var/lib/pvelab/volumes")
+_RAW_FILE = "disk.raw"
+"""A raw image on Btrfs is this file, in a subvolume whose name lacks the suffix."""
 _NAMES = {"lvmthin": "snap_{}_{}", "rbd": "{}@{}", "btrfs": "{}@{}"}
 _ERRORS = {
     "lvmthin": ("lvremove snapshot '{1}' error", "lvm rollback '{1}' error"),
@@ -27,20 +28,25 @@ class Copies(Backend):
     """Volumes as plain files."""
 
     def path(self, volume: Volume) -> Path:
-        if volume.storage.type in POOL_OPTIONS:
-            return _pool_directory(volume.storage) / volume.name
-        return super().path(volume)
+        if volume.storage.type in POOL_BASED:
+            return _storage_directory(volume.storage) / volume.name
+        path = super().path(volume)
+        return path.with_suffix("") / _RAW_FILE if _is_raw_on_btrfs(volume) else path
 
     def volumes(self, storage: Storage) -> dict[str, int]:
-        if storage.type in POOL_OPTIONS:
-            paths = sorted(_pool_directory(storage).glob("*"))
+        if storage.type in POOL_BASED:
+            paths = sorted(_storage_directory(storage).glob("*"))
             disks = [path for path in paths if Volume(storage, path.name).owner and "@" not in path.name]
             return {path.name: path.stat().st_size for path in disks}
         if storage.type not in FILE_BASED:
             return {}
         images = Volume(storage, "0/x").path.parent.parent
-        files = sorted(path for path in images.glob("*/*") if not path.name.startswith("."))
-        return {str(path.relative_to(images)): path.stat().st_size for path in files}
+        files = sorted(path for path in images.glob("*/*") if not path.name.startswith(".") and "@" not in path.name)
+        sizes = {}
+        for path in files:
+            name, is_raw = str(path.relative_to(images)), (path / _RAW_FILE).is_file() and not path.suffix
+            sizes[f"{name}.raw" if is_raw else name] = (path / _RAW_FILE if is_raw else path).stat().st_size
+        return sizes
 
     def allocate(self, volume: Volume, _size: int) -> None:
         volume.path.parent.mkdir(parents=True, exist_ok=True)
@@ -54,7 +60,7 @@ class Copies(Backend):
             _remove(path)
 
     def take_snapshot(self, volume: Volume, snapshot: str) -> None:
-        _copy(volume.path, _snapshot_path(volume, snapshot))
+        _copy(_entry(volume), _snapshot_path(volume, snapshot))
 
     def drop_snapshot(self, volume: Volume, snapshot: str) -> None:
         path = _snapshot_path(volume, snapshot)
@@ -77,7 +83,7 @@ class Copies(Backend):
             if volume.storage.type == "lvmthin":
                 volume.path.unlink()
             raise _not_found(_ERRORS[volume.storage.type][1], volume, path)
-        _copy(path, volume.path)
+        _copy(path, _entry(volume))
 
     def read(self, volume: Volume) -> bytes:
         return volume.path.read_bytes()
@@ -86,27 +92,48 @@ class Copies(Backend):
         volume.path.write_bytes(content)
 
     def files(self, volume: Volume) -> list[Path]:
-        return [volume.path, *_snapshot_paths(volume)]
+        return [_entry(volume), *_snapshot_paths(volume)]
 
 
 BACKEND = Copies()
 
 
-def _pool_directory(storage: Storage) -> Path:
-    return _ROOT / storage.type / storage.options.get(POOL_OPTIONS[storage.type], "rbd")
+def group_directory(group: str) -> Path:
+    """Return the directory of an LVM volume group."""
+    return _ROOT / "lvm" / group
+
+
+def pool_directory(pool: str) -> Path:
+    """Return the directory of a Ceph pool."""
+    return _ROOT / "rbd" / pool
+
+
+def _storage_directory(storage: Storage) -> Path:
+    if storage.type == "lvmthin":
+        return group_directory(storage.options["vgname"]) / storage.options["thinpool"]
+    return pool_directory(storage.options.get("pool", "rbd")) / storage.options.get("namespace", "")
+
+
+def _is_raw_on_btrfs(volume: Volume) -> bool:
+    return volume.storage.type == "btrfs" and volume.name.endswith(".raw") and bool(volume.owner)
+
+
+def _entry(volume: Volume) -> Path:
+    """Return the file or directory that the storage lists for a volume."""
+    return volume.path.parent if _is_raw_on_btrfs(volume) else volume.path
 
 
 def _snapshot_path(volume: Volume, snapshot: str) -> Path:
-    kind, name = volume.storage.type, volume.path.name
+    entry = _entry(volume)
     if volume.has_copies:
-        disk = name.removesuffix(".raw") if kind == "btrfs" else name
-        return volume.path.with_name(_NAMES[kind].format(disk, snapshot))
-    return volume.path.with_name(f"snap-{snapshot}-{name}" if volume.is_chain else f".{name}@{snapshot}")
+        return entry.with_name(_NAMES[volume.storage.type].format(entry.name, snapshot))
+    return entry.with_name(f"snap-{snapshot}-{entry.name}" if volume.is_chain else f".{entry.name}@{snapshot}")
 
 
 def _snapshot_paths(volume: Volume) -> list[Path]:
     """Return the paths of a volume's snapshot copies, oldest first."""
-    return sorted(volume.path.parent.glob(_snapshot_path(volume, "*").name), key=lambda path: path.stat().st_mtime_ns)
+    pattern = _snapshot_path(volume, "*")
+    return sorted(pattern.parent.glob(pattern.name), key=lambda path: path.stat().st_mtime_ns)
 
 
 def _copy(source: Path, target: Path) -> None:
@@ -126,23 +153,5 @@ def _remove(path: Path) -> None:
 
 
 def _not_found(template: str, volume: Volume, snapshot: Path) -> CommandError:
-    return CommandError(f"{template.format(volume.path.name, f'{snapshot.parent.name}/{snapshot.name}')}: not found")
-
-
-def main(argv: list[str]) -> int:
-    """List the volumes of a group as `lvs --noheadings -o lv_name GROUP` does, or of a pool as `rbd -p POOL ls -l`."""
-    is_lvs = Path(sys.argv[0]).name == "lvs"
-    pool = argv[-1] if is_lvs else argv[argv.index("-p") + 1] if "-p" in argv else "rbd"
-    directory = _ROOT / ("lvmthin" if is_lvs else "rbd") / pool
-    if not directory.is_dir():
-        message = f'Volume group "{pool}" not found' if is_lvs else f"rbd: error opening pool '{pool}'"
-        print(f"  {message}" if is_lvs else message, file=sys.stderr)
-        return 5 if is_lvs else 2
-    if not is_lvs:
-        print("NAME  SIZE  PARENT  FMT  PROT  LOCK")
-    paths = sorted(directory.iterdir())
-    # lvs pads every name with spaces to the width of the longest one.
-    width = max((len(path.name) for path in paths), default=0)
-    for path in paths:
-        print(f"  {path.name:<{width}}" if is_lvs else f"{path.name}  {path.stat().st_size} B            2")
-    return 0
+    container = volume.storage.options.get("vgname", snapshot.parent.name)
+    return CommandError(f"{template.format(_entry(volume).name, f'{container}/{snapshot.name}')}: not found")

@@ -18,6 +18,7 @@ from .ceph_config import MODULES as MGR_MODULES
 from .layout import DOMAIN
 from .perl_modules import PERL_MODULES
 from .pveversion import PVECFG, dpkg_entry, kvm, pvecfg
+from .storage import BACKENDS
 from .unit_texts import CEPH_UNITS, ENABLED, MASKED, STORAGE_VM_UNITS, SYSTEMD_UNITS, UNITS
 
 LIB = "usr/lib/pvelab"
@@ -26,7 +27,7 @@ SYSTEMD_COMMANDS = ("systemctl", "journalctl", "systemd-run", "hostnamectl", *PO
 DPKG_STATUS = "var/lib/dpkg/status"
 APT_GET = "usr/bin/apt-get"
 COMMANDS = ("pmxcfs", "pvecm", "pvenode", "pveproxy", "pveversion", "pve8to9", "qm", "pct", "vzdump", "qmrestore")
-STORAGE_COMMANDS = ("zfs", "zpool", "pvesh", "pvesm", "pvesr", "pvescheduler", "qemu-img", "lvs", "pveceph")
+STORAGE_COMMANDS = ("zfs", "zpool", "pvesh", "pvesm", "pvesr", "pvescheduler", "qemu-img", "lvs", "vgs", "pveceph")
 BOOT_COMMANDS = ("proxmox-boot-tool",)
 NETWORK_COMMANDS = ("ifreload", "pve-firewall")
 HA_COMMANDS = ("ha-manager", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
@@ -38,6 +39,7 @@ IN_SBIN = (
     "zpool",
     "pvesm",
     "lvs",
+    "vgs",
     *HA_COMMANDS,
     *NETWORK_COMMANDS,
     *POWER_COMMANDS,
@@ -52,8 +54,6 @@ MODULES = {
     "watchdog-mux": "ha.start",
     "zfs": "zfs.main",
     "zpool": "zfs.zpool",
-    "lvs": "copies",
-    "rbd": "copies",
     "pvesr": "replication.pvesr",
     "pvescheduler": "replication.scheduler",
 }
@@ -211,6 +211,7 @@ def _install_ceph(root: Path) -> None:
         _install_commands(root, ("ceph", "rbd"))
         return
     _install_commands(root, ("ceph-volume",))
+    _write(root / BACKENDS.relative_to("/") / "rbd", "real_rbd\n")
     for name, text in CEPH_UNITS.items():
         _write(root / "usr/lib/systemd/system" / name, text)
     for name in ALWAYS_ON_MODULES:

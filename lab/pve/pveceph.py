@@ -13,14 +13,13 @@ from pathlib import Path
 from typing import Any
 
 from . import arguments, ceph_config, cfs, cfs_lock, tasks
-from .ceph_config import CONF, DATA, LAB_SETTINGS, NOT_INSTALLED
+from .ceph_config import ADMIN_KEYRING, CONF, DATA, LAB_SETTINGS, NOT_INSTALLED
 from .cfs import CommandError
 from .layout import ETC_PVE, NodeSettings, node_name
 
 Options = dict[str, str]
 
 _MON_BINARY = Path("/usr/bin/ceph-mon")
-_ADMIN_KEYRING = ETC_PVE / "priv/ceph.client.admin.keyring"
 _MON_KEYRING = ETC_PVE / "priv/ceph.mon.keyring"
 _LOCK = "file-ceph_conf"
 _TIMEOUT = 60
@@ -100,9 +99,9 @@ def _init(options: Options) -> int:
                 settings |= dict.fromkeys(("public_network", "cluster_network"), options["network"])
             client = {"keyring": "/etc/pve/priv/$cluster.$name.keyring"}
             ceph_config.write({"global": settings | LAB_SETTINGS, "client": client})
-        if not _ADMIN_KEYRING.exists():
+        if not ADMIN_KEYRING.exists():
             caps = [arg for service in ("mds", "mgr", "osd") for arg in ("--cap", service, "allow *")]
-            _create_keyring(_ADMIN_KEYRING, "client.admin", *caps)
+            _create_keyring(ADMIN_KEYRING, "client.admin", *caps)
     _require_initialized()
     return 0
 
@@ -121,7 +120,7 @@ def _create_monitor(options: Options) -> int:
     def create() -> None:
         if not _MON_KEYRING.exists():
             print("creating new monitor keyring")
-            _create_keyring(_MON_KEYRING, "mon.", "--import-keyring", _ADMIN_KEYRING)
+            _create_keyring(_MON_KEYRING, "mon.", "--import-keyring", ADMIN_KEYRING)
         if directory.exists():
             raise CommandError(f"monitor filesystem '{directory}' already exist")
         monmap = Path("/run/monmap")

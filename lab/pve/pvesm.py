@@ -166,6 +166,8 @@ def _add(args: list[str], options: Options) -> int:
     if options.get("encryption-key") == "autogen":
         options["encryption-key"], key = backup_server.new_key()
         cfs.write(backup_server.secret_file(name, "enc"), key)
+    new_storage = Storage(name, storage_type, options)
+    new_storage.backend.prepare(new_storage)
     file = ETC_PVE / "storage.cfg"
     section = "".join(f"\t{key} {value}\n" for key, value in options.items())
     cfs.write(file, f"{cfs.read_once(file).rstrip()}\n\n{storage_type}: {name}\n{section}\n")

@@ -16,8 +16,8 @@ from .zfs_plugin import ZfsPlugin
 
 FILE_BASED = ("dir", "nfs", "cifs", "cephfs", "btrfs")
 SHARED = ("nfs", "cifs", "cephfs", "rbd", "iscsi", "pbs")
-POOL_OPTIONS = {"lvmthin": "vgname", "rbd": "pool"}
-"""The storage types without a path whose volumes have content, each with the option that names its group or pool."""
+POOL_BASED = ("lvmthin", "rbd")
+"""The storage types without a path whose volumes have content."""
 BACKENDS = Path("/etc/pvelab/backends")
 """A file in this directory is named after a storage type, and contains the name of the module with its ``BACKEND``."""
 REPLICATION = "__replicate_"
@@ -43,7 +43,7 @@ class Storage:
     @property
     def has_content(self) -> bool:
         """Whether the storage's volumes have content. The volumes of other storages are only names."""
-        return self.is_zfs or self.type in FILE_BASED or self.type in POOL_OPTIONS or (BACKENDS / self.type).exists()
+        return self.is_zfs or self.type in FILE_BASED or self.type in POOL_BASED or (BACKENDS / self.type).exists()
 
     @property
     def backend(self) -> Backend:
@@ -148,7 +148,7 @@ class Volume:
     @property
     def has_copies(self) -> bool:
         """Whether the volume's snapshots are independent copies that the storage lists by name."""
-        return self.storage.type in (*POOL_OPTIONS, "btrfs") and not self.name.endswith(".qcow2")
+        return self.storage.type in (*POOL_BASED, "btrfs") and not self.name.endswith(".qcow2")
 
     @property
     def can_snapshot(self) -> bool:
@@ -162,6 +162,9 @@ class Backend:
 
     The default methods suit volumes that are files or block devices at :meth:`path`.
     """
+
+    def prepare(self, storage: Storage) -> None:
+        """Create what a new storage needs, before it is added to storage.cfg."""
 
     def path(self, volume: Volume) -> Path:
         """Return the path of a volume's file, device or directory."""

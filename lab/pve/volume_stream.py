@@ -37,6 +37,7 @@ def unpack(volume: Volume, stream: IO[bytes]) -> None:
     """
     if volume.path.exists():
         raise CommandError(f"volume '{volume.id}' already exists")
-    volume.path.parent.mkdir(parents=True, exist_ok=True)
+    directory = volume.storage.backend.files(volume)[0].parent
+    directory.mkdir(parents=True, exist_ok=True)
     with tarfile.open(fileobj=stream, mode="r|") as tar:
-        tar.extractall(volume.path.parent)
+        tar.extractall(directory)

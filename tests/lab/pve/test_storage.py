@@ -134,7 +134,9 @@ def test_lvm_thin_rbd_and_btrfs_roll_back_to_any_snapshot_and_keep_the_others(
     for text in ("one", "two"):
         data_file.write_text(text)
         storage.take_snapshot(disk, text, zfs)
-    assert (disk.can_snapshot, disk.path.with_name(snapshot_file).exists()) == (True, True)
+    directory = disk.path.parents[1] if disk.path.name == "disk.raw" else disk.path.parent
+    assert (disk.can_snapshot, (directory / snapshot_file).exists()) == (True, True)
+    assert list(disk.storage.backend.volumes(disk.storage)) == [disk.name]
     assert storage.newer_snapshots(disk, "one", zfs) == []
 
     for name in ("one", "two"):
@@ -144,7 +146,7 @@ def test_lvm_thin_rbd_and_btrfs_roll_back_to_any_snapshot_and_keep_the_others(
     with pytest.raises(CommandError, match="not found"):
         storage.drop_snapshot(disk, "one", zfs)
     storage.free(disk, zfs)
-    assert list(disk.path.parent.iterdir()) == []
+    assert list(directory.iterdir()) == []
 
 
 def test_lvm_thin_rollback_to_a_missing_snapshot_deletes_the_volume_before_failing(
@@ -156,45 +158,6 @@ def test_lvm_thin_rollback_to_a_missing_snapshot_deletes_the_volume_before_faili
     with pytest.raises(CommandError, match="lvm rollback 'pve/snap_vm-100-disk-0_none' error"):
         storage.rollback(disk, "none", zfs)
     assert not storage.exists(disk, zfs)
-
-
-@pytest.mark.parametrize(
-    ("program", "argv", "volid", "names"),
-    [
-        (
-            "lvs",
-            ["--noheadings", "-o", "lv_name", "pve"],
-            "thin:vm-100-disk-0",
-            ["snap_vm-100-disk-0_one", "vm-100-disk-0"],
-        ),
-        (
-            "rbd",
-            ["-p", "guests", "-c", "ceph.conf", "ls", "-l"],
-            "ceph:vm-100-disk-0",
-            ["NAME", "vm-100-disk-0", "vm-100-disk-0@one"],
-        ),
-    ],
-)
-def test_emulated_lvs_and_rbd_list_volumes_and_their_snapshots(
-    other_storages: dict[str, Storage],
-    zfs: ZfsPlugin,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-    program: str,
-    argv: list[str],
-    volid: str,
-    names: list[str],
-) -> None:
-    monkeypatch.setattr("sys.argv", [f"/usr/bin/{program}"])
-    assert copies.main(argv) > 0
-    disk = storage.volume(volid, other_storages)
-    storage.allocate(disk, 1 << 30, zfs)
-    storage.take_snapshot(disk, "one", zfs)
-
-    assert copies.main(argv) == 0
-    lines = capsys.readouterr().out.splitlines()
-    assert [line.split()[0] for line in lines] == names
-    assert program != "lvs" or len(set(map(len, lines))) == 1, "lvs pads its column"
 
 
 @pytest.mark.parametrize(
