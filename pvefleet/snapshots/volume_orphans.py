@@ -10,6 +10,7 @@ from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import replication_view
+from pvefleet.cluster.replicas.volumes import first_volume, is_volume
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
@@ -27,7 +28,9 @@ from pvefleet.snapshots.volume_snapshots import (
     storage_listings,
 )
 from pvefleet.storage.naming import Place, snapshot_places
-from pvefleet.storage.types import directory_of, is_shared, uses_volume_chain
+from pvefleet.storage.types import Backend, directory_of, is_shared, type_named, uses_volume_chain
+
+_FOREIGN_USER = "a host outside the cluster may use the shared storage {}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +88,7 @@ def missing_guest_orphans(facts: ClusterFacts, on: Sequence[str]) -> Iterator[Ca
                 yield found
             # All nodes report the same contents for a shared storage.
             elif reported_by.setdefault(storage, node) == node:
-                yield replace(found, doubt=f"a host outside the cluster may use the shared storage {storage}")
+                yield replace(found, doubt=_FOREIGN_USER.format(storage))
 
 
 @cached_per_facts
@@ -137,21 +140,51 @@ def _places_in_use(facts: ClusterFacts, storage_types: Iterable[str]) -> set[Pla
     return places
 
 
+@cached_per_facts
+def _configured_disks(facts: ClusterFacts) -> frozenset[tuple[str, str]]:
+    """Return the storage and name of each disk in any guest's configuration, including unused disks."""
+    configs = (guest.conf for guest in guest_inventory(facts).guests if guest.conf)
+    options: set[tuple[str, str]] = set()
+    for conf in configs:
+        options.update(conf.options, *(snapshot.options for snapshot in conf.snapshots))
+    volumes = (first_volume(value) for key, value in options if is_volume(key))
+    return frozenset((volume.partition(":")[0], disk_name(volume)) for volume in volumes)
+
+
+def _backend(listing: StorageVolumes) -> Backend:
+    return type_named(listing.type).backend
+
+
 def _without_aliases(facts: ClusterFacts, node: str) -> list[StorageVolumes]:
-    """Return a node's listings. ``lvs`` lists thin volumes for a thick storage too, and those are left out."""
-    storages, by_group = replication_view(facts).storages or {}, dict[str, set[str]]()
-    listings = []
-    for listing in sorted(storage_listings(facts, node), key=lambda listing: listing.type != "lvmthin"):
-        group = storages[listing.storage].get("vgname") if listing.storage in storages else None
-        seen = by_group.setdefault(group, set()) if group else set()
-        listings.append(replace(listing, names=tuple(name for name in listing.names if name not in seen)))
-        seen.update(listing.names)
-    return listings
+    """Return a node's listings, in which a volume that several storages have is left to only one of them.
+
+    That is the storage on which a guest uses the volume. Older recordings also list thin volumes for a thick storage.
+    """
+    listings = sorted(storage_listings(facts, node), key=lambda listing: _backend(listing) is not Backend.LVM_THIN)
+    identities = {listing.storage: _identities(facts, listing) for listing in listings}
+    owners: dict[tuple[str, str], str] = {}
+    for storage, by_name in identities.items():
+        for name, identity in by_name.items():
+            if identity not in owners or (storage, name.partition("@")[0]) in _configured_disks(facts):
+                owners[identity] = storage
+    result = []
+    for listing in listings:
+        names = (name for name, identity in identities[listing.storage].items() if owners[identity] == listing.storage)
+        result.append(replace(listing, names=tuple(names)))
+    return result
+
+
+def _identities(facts: ClusterFacts, listing: StorageVolumes) -> dict[str, tuple[str, str]]:
+    """Return a key for each listed name. Two storages have the same key only for the same volume or snapshot."""
+    storage, image_ids = (replication_view(facts).storages or {}).get(listing.storage), dict(listing.image_ids)
+    group = storage.get("vgname") if storage else None
+    container = f"group {group}" if group else f"storage {listing.storage}"
+    return {name: (image_ids.get(name.partition("@")[0], container), name) for name in listing.names}
 
 
 def _ram_candidate(node: str, listing: StorageVolumes, ram: DiskSnapshot) -> Candidate:
     # A raw image on Btrfs is a subvolume whose name lacks the suffix of its volume ID.
-    suffix = ".raw" if listing.type == "btrfs" and "." not in ram.path else ""
+    suffix = ".raw" if _backend(listing) is Backend.BTRFS and "." not in ram.path else ""
     volume = f"{listing.storage}:{ram.path}{suffix}"
     orphan = Orphan(OrphanKind.NO_ENTRY, node, ram.vmid, volume, ram.name, None, command="")
     command = join(("pvesm", "free", volume))
@@ -165,20 +198,26 @@ def _snapshot_candidate(facts: ClusterFacts, node: str, listing: StorageVolumes,
     storage = (replication_view(facts).storages or {}).get(listing.storage)
     argv = _removal_argv(storage, listing, snapshot) if storage else ()
     doubt = "" if argv else f"the command for storage {listing.storage} is unknown"
+    inspection = search_command(snapshot.disk)
     if uses_volume_chain(storage):
         doubt = IN_VOLUME_CHAIN
-    return Candidate(orphan, join(argv), search_command(snapshot.disk), (listing.storage,), doubt=doubt)
+    elif snapshot.path in listing.protected:
+        doubt = "the snapshot is protected, and linked clones may depend on it"
+        inspection = join(("rbd", *listing.options, "children", snapshot.path))
+    elif storage and is_shared(storage) and (storage.id, snapshot.disk) not in _configured_disks(facts):
+        doubt = _FOREIGN_USER.format(storage.id)
+    return Candidate(orphan, join(argv), inspection, (listing.storage,), doubt=doubt)
 
 
 def _removal_argv(storage: Storage, listing: StorageVolumes, snapshot: DiskSnapshot) -> tuple[str, ...]:
     path = f"{directory_of(storage)}/images/{snapshot.path}"
     if snapshot.inside:
         return "qemu-img", "snapshot", "-d", snapshot.name, path
-    match listing.type:
-        case "lvmthin":
+    match _backend(listing):
+        case Backend.LVM_THIN:
             return "lvremove", f"{storage.get('vgname')}/{snapshot.path}"
-        case "rbd" if listing.options:
+        case Backend.RBD if listing.options:
             return "rbd", *listing.options, "snap", "rm", snapshot.path
-        case "btrfs":
+        case Backend.BTRFS:
             return "btrfs", "subvolume", "delete", path
     return ()

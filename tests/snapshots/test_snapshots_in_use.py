@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine import planning
 from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.replay.anonymize.pseudonyms import Pseudonyms
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests.selector import parse
@@ -16,8 +15,7 @@ from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.snapshots.report import OrphansReport
 from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support.in_memory.world import World, make_storage_world
-
-LVS_CAPTURE = Path(__file__).parents[1] / "fixtures/lvm-2.03/lvs/thin-volumes.out"
+from tests.support.storage_captures import storage_capture
 
 
 def orphans_report(world: World) -> OrphansReport:
@@ -39,8 +37,8 @@ def test_snapshots_in_the_output_of_the_real_lvs_are_no_orphans_and_can_be_rolle
     world = make_storage_world()
     world.vm(100, "pve01", with_snapshots("scsi0: local-lvm:vm-100-disk-0\nscsi1: local-lvm:vm-100-disk-1\n", "one"))
     world.ct(101, "pve01", with_snapshots("rootfs: local-lvm:vm-101-disk-0\n", "one", "before-upgrade"))
-    # The source removes only the indentation, so recordings have the padding.
-    names = "".join(f"name\t{line.lstrip()}\n" for line in LVS_CAPTURE.read_text().splitlines())
+    # Older recordings have the padding of the table.
+    names = "".join(f"name\t{line.lstrip()}\n" for line in storage_capture("lvs", "thin-volumes").out.splitlines())
     world["pve01"].overrides["volumes"] = (0, f"storage\tlocal-lvm\tlvmthin\n{names}whole\n", "")
 
     report = orphans_report(world)
@@ -169,3 +167,48 @@ def test_no_removal_command_is_printed_for_a_missing_guest_on_shared_storage() -
     world.storage_contents["pve01"] = {("ceph", "rbd"): ("vm-9-disk-0", "vm-9-disk-0@old", "vm-9-state-old")}
 
     assert [(orphan.kind, orphan.command) for orphan in orphans_report(world).orphans] == [("no-guest", "")] * 2
+
+
+def aliased_rbd_world(*, anonymized: bool = False) -> World:
+    """Return a cluster whose storages ``alias`` and ``ceph`` are one pool, as the real rbd has listed it."""
+    world = make_storage_world()
+    world.storage_cfg += "rbd: alias\n\tpool guests\n\n"
+    config = with_snapshots("scsi0: ceph:vm-200-disk-0\n", "one", "before-upgrade", "ram")
+    world.vm(200, "pve01", f"{config}vmstate: ceph:vm-200-state-ram\n")
+    text = ""
+    for storage, case in (("alias", "alias"), ("ceph", "images")):
+        row = f"rbd\t{storage_capture('rbd', case).out}"
+        text += f"storage\t{storage}\trbd\noption\t-p\noption\tguests\n"
+        text += f"{Pseudonyms(b'key').mask(row) if anonymized else row}whole\n"
+    world["pve01"].overrides["volumes"] = (0, text, "")
+    return world
+
+
+def test_an_anonymized_rbd_listing_keeps_its_aliases_and_protected_snapshots() -> None:
+    orphans = orphans_report(aliased_rbd_world(anonymized=True)).orphans
+
+    assert [bool(orphan.command) for orphan in orphans] == [False, True, True]
+
+
+def test_an_rbd_orphan_is_reported_once_with_its_full_name_and_is_kept_if_protected() -> None:
+    orphans = orphans_report(aliased_rbd_world()).orphans
+
+    assert [(orphan.dataset, orphan.command or orphan.inspection) for orphan in orphans] == [
+        ("ceph:vm-200-disk-0", "rbd -p guests children vm-200-disk-0@cloned"),
+        ("ceph:vm-200-disk-0", "rbd -p guests snap rm vm-200-disk-0@left"),
+        ("ceph:vm-200-disk-0", "rbd -p guests snap rm 'vm-200-disk-0@one more'"),
+    ]
+
+
+@pytest.mark.parametrize(("option", "is_removable"), [("unused0", True), ("description", False)])
+def test_a_snapshot_on_shared_storage_is_removed_only_if_a_guest_has_the_disk_on_that_storage(
+    option: str, is_removable: bool
+) -> None:
+    """Another cluster that uses the storage can have a guest with the same VMID."""
+    world = make_storage_world()
+    world.vm(300, "pve01", f"scsi0: local-zfs:vm-300-disk-0\n{option}: ceph:vm-300-disk-0\n")
+    world.storage_contents["pve01"] = {("ceph", "rbd"): ("vm-300-disk-0", "vm-300-disk-0@old")}
+
+    (orphan,) = orphans_report(world).orphans
+
+    assert (bool(orphan.command), "outside the cluster" in orphan.doubt) == (is_removable, not is_removable)

@@ -1,11 +1,12 @@
 """The volumes on non-ZFS storages, as each storage lists them. Used only to find orphaned snapshots.
 
-:mod:`pvefleet.snapshots.volume_snapshots` knows how each storage type names its snapshots. A storage that does not
+:mod:`pvefleet.storage.naming` knows how each storage type names its snapshots. A storage that does not
 respond or has an unknown type is still included, and is marked as incompletely read.
 """
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
@@ -13,6 +14,7 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.node_runtime.scripts import shell_script
+from pvefleet.storage.listing import awk_listers
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +28,8 @@ class StorageVolumes:
         internal_snapshots: the internal snapshots of qcow2 files, each as file name and snapshot name.
         options: the arguments with which ``rbd`` reached the pool. Recordings up to release 0.5.0 have none.
         free_bytes: the free space in the volume group of LVM with ``saferemove``; otherwise, or if unread, None.
+        image_ids: the name and ID of each RBD image. The ID is the same on every storage that has the image.
+        protected: the RBD snapshots that are protected from deletion, which linked clones need.
     """
 
     storage: str
@@ -35,24 +39,27 @@ class StorageVolumes:
     internal_snapshots: tuple[tuple[str, str], ...]
     options: tuple[str, ...] = ()
     free_bytes: int | None = None
+    image_ids: tuple[tuple[str, str], ...] = ()
+    protected: tuple[str, ...] = ()
 
 
 _NAME = "volumes"
 
 
 # Skips storages that are disabled, restricted to other nodes, or not for disks. The path comes last, because it may
-# contain spaces.
+# contain spaces. A storage whose images are in another directory than "images" gets no lister.
 _STORAGES = r"""
 function out() {
   if (id != "" && !off && disks && (nodes == "" || index("," nodes ",", "," own ",")))
-    print type "|" id "|" chain "|" wipe "|" user "|" monitors "|" within "|" place
+    print (moved ? "" : lister[type]) "|" type "|" id "|" chain "|" wipe "|" user "|" monitors "|" within "|" place
 }
-/^[a-z]+: / {
+/^[^ \t#]+:[ \t]/ {
   out(); type = $1; sub(/:$/, "", type); id = $2; disks = 1; if (id == "local") implied = ""
-  nodes = off = chain = wipe = user = monitors = within = place = ""; next
+  nodes = off = moved = chain = wipe = user = monitors = within = place = ""; next
 }
 { value = $0; sub(/^[ \t]*[^ \t]+[ \t]*/, "", value) }
 $1 == "content" { disks = value ~ /images|rootdir/ }
+$1 == "content-dirs" { moved = value ~ /(^|,)images=/ && value !~ /(^|,)images=\/?images\/?(,|$)/ }
 $1 == "disable" { off = value != "0" }
 $1 == "nodes" { nodes = value }
 $1 == "snapshot-as-volume-chain" { if (value !~ /^(0|no|off|false)$/) chain = "chain" }
@@ -61,10 +68,10 @@ $1 == "username" { user = value }
 $1 == "monhost" { gsub(/[ ;,]+/, ",", value); monitors = value }
 $1 == "namespace" || $1 == "thinpool" { within = value }
 $1 == "path" || $1 == "vgname" || $1 == "pool" { place = value }
-END { out(); if (implied != "") print "dir|local||||||" implied }
+END { out(); if (implied != "") print lister["dir"] "|dir|local||||||" implied }
 """
 
-_READ = shell_script(__package__, "volumes.sh", SELECT_STORAGES=_STORAGES)
+_READ = shell_script(__package__, "volumes.sh", SELECT_STORAGES=awk_listers() + _STORAGES)
 
 SOURCES = (Source(_NAME, _READ, 20, needs_pmxcfs=True),)
 
@@ -75,28 +82,85 @@ def parse_volumes(answers: Answers) -> Seen[tuple[StorageVolumes, ...]]:
 
 
 def _parse(text: str) -> tuple[StorageVolumes, ...]:
-    found: list[tuple[str, str, list[list[str]]]] = []
+    found: list[_Listing] = []
     for number, line in enumerate(text.splitlines(), 1):
-        kind, *columns = line.split("\t")
-        if kind == "storage" and len(columns) == 2:
-            found.append((columns[0], columns[1], []))
-        elif found and (kind, len(columns)) in (("whole", 0), ("name", 1), ("option", 1), ("free", 1), ("inside", 2)):
-            found[-1][2].append([kind, *columns])
-        else:
-            raise ParseError(_NAME, "expected a storage or a volume", line=number, excerpt=line)
-    return tuple(
-        StorageVolumes(
-            storage,
-            type_,
-            complete=["whole"] in rows,
-            # lvs pads its column with spaces. A volume name cannot end with one.
-            names=tuple(row[1].rstrip(" ") for row in rows if row[0] == "name"),
-            internal_snapshots=tuple((row[1], row[2]) for row in rows if row[0] == "inside"),
-            options=tuple(row[1] for row in rows if row[0] == "option"),
-            free_bytes=next((int(row[1]) for row in rows if row[0] == "free" and row[1].isdecimal()), None),
+        match line.split("\t"):
+            case ["storage", storage, storage_type]:
+                found.append(_Listing(storage, storage_type))
+            case row if found:
+                try:
+                    found[-1].add(row)
+                except (ValueError, LookupError, TypeError, AttributeError):
+                    raise ParseError(_NAME, "expected a storage or a volume", line=number, excerpt=line) from None
+            case _:
+                raise ParseError(_NAME, "expected a storage", line=number, excerpt=line)
+    return tuple(listing.result() for listing in found)
+
+
+class _Listing:
+    """Collects the rows of one storage."""
+
+    def __init__(self, storage: str, storage_type: str) -> None:
+        self._storage, self._type = storage, storage_type
+        self._is_complete = self._lacks_pool = False
+        self._free_bytes: int | None = None
+        self._names: list[str] = []
+        self._options: list[str] = []
+        self._protected: list[str] = []
+        self._internal_snapshots: list[tuple[str, str]] = []
+        self._image_ids: dict[str, str] = {}
+
+    def add(self, row: list[str]) -> None:
+        match row:
+            case ["whole"]:
+                self._is_complete = True
+            case ["name", name]:
+                # Recordings up to release 0.5.0 have the table of lvs, which pads its column with spaces.
+                self._names.append(name.rstrip(" "))
+            case ["option", option]:
+                self._options.append(option)
+            case ["free", number]:
+                self._free_bytes = int(number) if number.isdecimal() else None
+            case ["inside", file, snapshot]:  # Only in recordings up to release 0.5.0.
+                self._internal_snapshots.append((file, snapshot))
+            case ["qemu-img", file, document]:
+                snapshots = json.loads(document).get("snapshots", ())
+                self._internal_snapshots += [(file, str(snapshot["name"])) for snapshot in snapshots]
+            case ["lvs", thin_pool, document]:
+                self._add_logical_volumes(thin_pool, document)
+            case ["rbd", document]:
+                self._add_rbd_images(document)
+            case _:
+                raise ValueError(row)
+
+    def _add_logical_volumes(self, thin_pool: str, document: str) -> None:
+        """Add the volumes in *thin_pool*, or the thick volumes if *thin_pool* is empty."""
+        reports = json.loads(document)["report"]
+        pools = {str(volume["lv_name"]): volume["pool_lv"] for report in reports for volume in report["lv"]}
+        self._names += [name for name, pool in pools.items() if pool == thin_pool]
+        self._lacks_pool = bool(thin_pool) and thin_pool not in pools
+
+    def _add_rbd_images(self, document: str) -> None:
+        for image in json.loads(document):
+            name = f"{image['image']}@{image['snapshot']}" if "snapshot" in image else str(image["image"])
+            self._names.append(name)
+            if image.get("id"):
+                self._image_ids[str(image["image"])] = str(image["id"])
+            if image.get("protected") == "true":
+                self._protected.append(name)
+
+    def result(self) -> StorageVolumes:
+        return StorageVolumes(
+            self._storage,
+            self._type,
+            complete=self._is_complete and not self._lacks_pool,
+            names=tuple(self._names),
+            internal_snapshots=tuple(self._internal_snapshots),
+            options=tuple(self._options),
+            free_bytes=self._free_bytes,
+            image_ids=tuple(self._image_ids.items()),
+            protected=tuple(self._protected),
         )
-        for storage, type_, rows in found
-    )
 
 
 VOLUMES = ParsedSection("volumes", SOURCES, parse_volumes)
