@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import ClassVar, Generic, TypeVar
 
@@ -153,6 +153,7 @@ class Step:
             restarts ``timeout``.
         gate_transfers: the same for the gate and ``gate_timeout``.
         targets: the guests, snapshots and jobs that the commands act on. The engine checks their identity in the gate.
+        stops_node: the node that the commands reboot or power off.
         consequences: what the commands change for HA or the replication scheduler. The engine refuses the step, or
             skips it in a revert, if a later migration or replication would then overwrite unreplicated data.
         unlisted_loss: what the commands discard besides their ``targets``. A resume cannot check whether that data has
@@ -205,6 +206,7 @@ class Step:
     transfers: Transfers | None = None
     gate_transfers: Transfers | None = None
     targets: tuple[Target, ...] = ()
+    stops_node: str = ""
     consequences: Consequences | None = None
     unlisted_loss: str = ""
     data_checks: tuple[Check, ...] = ()
@@ -286,6 +288,8 @@ class Traits:
         edits_cluster_files: every node on which a step acts must be able to write to /etc/pve. If False, as for a
             rescue, only the nodes that change or receive a guest must.
         members_only: ignore nodes that hosts.toml lists but that have not joined the cluster yet.
+        step_guard: returns a step with the further gates that it needs in this cluster, before each attempt at the run.
+            Its other arguments are a function that returns facts, and the accepted risks as ``CODE:SUBJECT``.
         per_guest_codes: codes of findings that exclude only the affected guest instead of refusing the whole change.
         status_task: the report that shows what the procedure changes; advised after a failure.
         next_task: the default next command after success, or if there is nothing to do; empty for none.
@@ -297,6 +301,7 @@ class Traits:
     is_rescue: bool = False
     edits_cluster_files: bool = True
     members_only: bool = False
+    step_guard: Callable[[Step, Callable[[Reads], ClusterFacts], Collection[str]], Step] | None = None
     per_guest_codes: frozenset[str] = frozenset()
     status_task: str = "cluster.status"
     next_task: str = ""

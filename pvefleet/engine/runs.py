@@ -58,6 +58,7 @@ from pvefleet.engine.run_report import (
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase, Stopped
+from pvefleet.engine.step_guard import with_step_guard
 from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -143,7 +144,8 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
     except BaseException:
         lease.release(run_lease, holders, context.on_nodes)
         raise
-    return _execute(scheduler, procedure, planned.lanes, History(), RunState.DONE, _lease_notes(taken, planned.facts))
+    lanes = with_step_guard(procedure, planned.lanes, lambda _: current.facts, header.accepted)
+    return _execute(scheduler, procedure, lanes, History(), RunState.DONE, _lease_notes(taken, planned.facts))
 
 
 def _planned_objects(planned: Planned, poller: Poller) -> Observation:
@@ -351,6 +353,7 @@ def _take_over(
     claimed = header if header.fingerprint.known else replace(header, fingerprint=facts.fingerprint)
     if risks:
         claimed = replace(claimed, options=json.dumps(encode(procedure)), accepted=(*header.accepted, *risks))
+    lanes = with_step_guard(procedure, current.lanes, cache(context.observe), claimed.accepted)
     run_lease = Lease(header.id, epoch, context.owner, claimed.fingerprint)
     optional = set(header.nodes) - _required_nodes(header, procedure, current)
     taken = take_lease(run_lease, holders, context, quorate=_writable_members(facts), optional=optional)
@@ -364,7 +367,7 @@ def _take_over(
     scheduler.expected = current.expected
     scheduler.expected.states.update(current.consented.objects)
     notes = (*_lease_notes(taken, facts), *current.notes)
-    return _execute(scheduler, procedure, current.lanes, current.history, goal, notes, current.consented)
+    return _execute(scheduler, procedure, lanes, current.history, goal, notes, current.consented)
 
 
 def _rewrite_header(header: Header, context: RunContext, run_lease: Lease, holders: Sequence[Node]) -> None:

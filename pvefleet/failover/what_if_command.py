@@ -7,6 +7,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.zfs import ZFS
@@ -17,7 +18,7 @@ from pvefleet.ha.rules_command import add_rule
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.ha.what_if_report import WhatIfReport
 
-_READS = (HA, GUESTS, GUEST_CONFIGS, ROOM, TRANSFER_NETWORKS)
+_READS = (HA, GUESTS, GUEST_CONFIGS, ROOM, TRANSFER_NETWORKS, NEIGHBORS)
 
 
 def run_what_if(fleet: Fleet, *, lost: str, drain: str, rule: str, request: RuleRequest) -> WhatIfReport:

@@ -48,6 +48,7 @@ from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.guests.steps import power_tasks
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_marks import is_lock_timeout
+from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.ha.resource_steps import ha_manager_node
 
 _READS = steps.READS | {GUEST_CONFIGS, HA}
@@ -72,6 +73,7 @@ class ChangePower(Procedure[Premise]):
         stops_all=False,
         per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_power), IMPORT_PENDING)),
         status_task="guest.list",
+        step_guard=with_provider_gate,
     )
 
     guests: str

@@ -46,6 +46,11 @@ def guest_stop_findings(facts: ClusterFacts, vmids: Collection[int]) -> Iterator
         yield from planned_quorum_findings(facts, outage)
 
 
+def guest_stop_impact(facts: ClusterFacts, vmids: Collection[int]) -> tuple[str, ...]:
+    """Return the line of such a plan that names the guests whose storage goes down."""
+    return planned_storage_impact(running_dependents(facts, outage_of(facts, vmids=vmids))) if vmids else ()
+
+
 def planned_storage_findings(outage: Outage, dependents: Iterable[Guest]) -> Iterator[Finding]:
     """Yield a finding for each storage that a plan takes away from the running guests *dependents*."""
     for storage, vmids in _by_storage(outage, dependents).items():

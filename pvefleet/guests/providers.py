@@ -13,9 +13,17 @@ from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import disk_volumes
 from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
+from pvefleet.facts.section import Reads
 from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.storage.providers import HostIndex, Provider, is_replicated_by_nodes, storage_providers
+
+READS: Reads = frozenset({GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, TRANSFER_NETWORKS, NEIGHBORS})
+"""The sections from which providers are found. Without the last two, fewer addresses are known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +39,11 @@ class Providers:
     storages: Mapping[str, Provider]
     qdevice: Provider | None
     replicated: frozenset[str]
+
+    @property
+    def all(self) -> tuple[Provider, ...]:
+        """The providers of the storages and of the QDevice."""
+        return (*self.storages.values(), *filter(None, (self.qdevice,)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +70,7 @@ def disk_storages(guest: Guest) -> set[str]:
 
 @cached_per_facts
 def current_providers(facts: ClusterFacts) -> Providers:
-    """Return the providers, from GUEST_CONFIGS, REPLICATION or REPLICATION_CONFIG, and TRANSFER_NETWORKS if read.
+    """Return the providers, from :data:`READS`.
 
     A guest that is stopped and stays stopped provides nothing. It may be an old copy of the real server.
     """
@@ -68,7 +81,8 @@ def current_providers(facts: ClusterFacts) -> Providers:
 def find_providers(facts: ClusterFacts, guests: Iterable[Guest]) -> Providers:
     """Return the providers among the nodes and *guests*."""
     candidates = ((Provider(guest.node, guest.vmid), guest.conf) for guest in guests if guest.conf)
-    hosts = HostIndex(_node_hosts(facts), candidates)
+    tables = (node_value(facts, node.name, NEIGHBORS) or {} for node in facts.responding_nodes)
+    hosts = HostIndex(_node_hosts(facts), candidates, {entry for table in tables for entry in table.items()})
     storages = replication_view(facts).storages or {}
     record = newest_corosync_conf(facts)
     device = record.conf.qdevice if record else None

@@ -36,6 +36,7 @@ from pvefleet.guests.replicas.coverage import ha_replica_findings
 from pvefleet.guests.replicas.snapshot_disks import jobs_of
 from pvefleet.guests.selector import parse
 from pvefleet.guests.steps import guest_state, pending_imports
+from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import impact, resource_steps, rule_steps
 from pvefleet.ha.forced_stop import shutdown_finding
@@ -63,7 +64,7 @@ class _ManageGuests(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset(
         {QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, HELD_GUESTS}
     )
-    traits = Traits(status_task="ha.status")
+    traits = Traits(status_task="ha.status", step_guard=with_provider_gate)
 
     guests: str
 

@@ -19,6 +19,7 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.maintenance import node_steps, stop_steps
 from pvefleet.maintenance.drain_plan import (
     PLAN_READS,
@@ -39,7 +40,7 @@ class Drain(Procedure[DrainPlan]):
     """Drain a node and leave it in maintenance mode. The options are those of :class:`DrainOptions`."""
 
     name: ClassVar[str] = "node.drain"
-    traits = Traits(depends_on=("quorum", "version", "guest_processes"), stops_all=False)
+    traits = Traits(depends_on=("quorum", "version", "guest_processes"), stops_all=False, step_guard=with_provider_gate)
     reads: ClassVar[frozenset[Section]] = PLAN_READS
 
     node: str

@@ -34,6 +34,7 @@ from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import RESUME_FROM_ANOTHER_HOST
 from pvefleet.guests.steps import guest_state
 from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.ha import disarm_steps
 from pvefleet.maintenance import (
     boot_gate,
@@ -111,7 +112,12 @@ class Reboot(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "node.reboot"
-    traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True, edits_cluster_files=False)
+    traits = Traits(
+        depends_on=("quorum", "version", "guest_processes"),
+        members_only=True,
+        edits_cluster_files=False,
+        step_guard=with_provider_gate,
+    )
 
     nodes: tuple[str, ...]
     stop_rest: bool = False
@@ -309,6 +315,7 @@ class Reboot(Procedure[Premise]):
             gate_timeout=turn.emptied.within,
             gate_transfers=migrations_from(node),
             act=(node_outage.reboot(node),),
+            stops_node=node,
             done=(partial(node_outage.has_rebooted, node=node, since=turn.boot),),
             settled=(
                 cluster_health.all_nodes_are_members,

@@ -24,6 +24,7 @@ from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.guests.steps import guest_state
+from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps
 from pvefleet.maintenance.drain_plan import PLAN_READS, DrainPlan, drain_impact, plan_drain, plan_rows, stalled_guests
 from pvefleet.maintenance.guest_verdicts import guest_verdicts
@@ -37,7 +38,12 @@ class Shutdown(Procedure[DrainPlan]):
     """Drain a node and power it off. The options are those of :class:`pvefleet.maintenance.reboot_nodes.Reboot`."""
 
     name: ClassVar[str] = "node.shutdown"
-    traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True, edits_cluster_files=False)
+    traits = Traits(
+        depends_on=("quorum", "version", "guest_processes"),
+        members_only=True,
+        edits_cluster_files=False,
+        step_guard=with_provider_gate,
+    )
     reads: ClassVar[frozenset[Section]] = PLAN_READS | ceph_steps.READS
 
     node: str
@@ -118,6 +124,7 @@ class Shutdown(Procedure[DrainPlan]):
             gate_timeout=premise.within,
             gate_transfers=migrations_from(self.node),
             act=(node_outage.power_off(self.node),),
+            stops_node=self.node,
             done=(partial(node_outage.is_offline, node=self.node),),
             timeout=_POWER_OFF_TIMEOUT,
             expects=expected_findings.outage(self.node),

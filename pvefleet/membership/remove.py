@@ -42,6 +42,7 @@ from pvefleet.guests.provider_findings import planned_storage_findings, running_
 from pvefleet.guests.providers import outage_of
 from pvefleet.guests.replicas import last_copy
 from pvefleet.guests.steps import guest_state
+from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.maintenance.checks import ha_guests_have_left
 from pvefleet.maintenance.drain_plan import READS, drain_findings, drain_impact, plan_drain
 from pvefleet.maintenance.guest_verdicts import guest_verdicts
@@ -81,7 +82,7 @@ class RemoveNode(Procedure[RemovePremise]):
 
     name: ClassVar[str] = "cluster.remove"
     reads: ClassVar[frozenset[Section]] = _EVIDENCE_READS | {MENTIONS} | READS
-    traits = Traits(keeps_backup=True, next_task="cluster.status")
+    traits = Traits(keeps_backup=True, next_task="cluster.status", step_guard=with_provider_gate)
 
     nodes: tuple[str, ...]
     dead: bool = False
@@ -259,6 +260,7 @@ class RemoveNode(Procedure[RemovePremise]):
             act=(
                 Command(leaving.through, (*argv, "systemctl", "poweroff"), 30.0, note=f"ssh {name} systemctl poweroff"),
             ),
+            stops_node=node,
             done=(partial(removal.is_down_or_removed, node=node),),
             timeout=_SHUTDOWN_TIMEOUT,
             expects=expected_findings.nodelist_change(node),

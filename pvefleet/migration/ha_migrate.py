@@ -9,7 +9,7 @@ from typing import ClassVar
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
@@ -19,6 +19,7 @@ from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.provider_findings import guest_stop_findings
 from pvefleet.guests.steps.copy_estimate import estimate_promised
 from pvefleet.guests.steps.downtime import impact_line, migration_impact, restart_impact
+from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
 from pvefleet.ha.rule_request import sid_of
@@ -38,6 +39,7 @@ class _MoveGuest(Procedure[Premise]):
     """Move one guest to another node. *guest* is its VMID, its name or its HA service ID."""
 
     reads: ClassVar[frozenset[Section]] = PLAN_READS
+    traits = Traits(step_guard=with_provider_gate)
     verb: ClassVar[str]
 
     guest: str

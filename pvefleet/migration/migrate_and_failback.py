@@ -54,6 +54,7 @@ from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.leftovers import guest_repairs
 from pvefleet.guests.steps.pending_imports import stale_import_findings, unread_import_findings, with_migration_gate
+from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.ha import move_request
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.migration.destination import PLAN_READS, Migration, MigrationMode
@@ -134,6 +135,7 @@ class _MigrationProcedure(Procedure[Premise]):
         stops_all=False,
         status_task="guest.list",
         per_guest_codes=frozenset({UNREPLICATED_DATA, REPLICA_OF_UNKNOWN_GUEST}),
+        step_guard=with_provider_gate,
     )
     mode: ClassVar[MigrationMode]
     action: ClassVar[str]

@@ -28,6 +28,8 @@ from pvefleet.evidence.bmc import require_bmc
 from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.guests import providers
+from pvefleet.node_power import provider_checks
 from pvefleet.views.present import present_plan
 
 _ACTIONS = ("status", "on", "off", "cycle")
@@ -155,7 +157,7 @@ def _read_or_power_off(fleet: Fleet, action: str, *, confirm: str, plan: bool) -
 
 def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: bool) -> PowerReport:
     first_reading = bmc.status()
-    facts = fleet.facts()
+    facts = fleet.facts(*providers.READS)
     if first_reading.power is Power.OFF:
         power_off.wait_between_readings(first_reading, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
     report = _plan_power_off(
@@ -170,7 +172,7 @@ def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: 
     environment = fleet.environment
     require_confirmation_text(report.confirmation, f"power off {entry.name}", confirm=confirm, environment=environment)
     if not confirm:
-        facts = fleet.facts()
+        facts = fleet.facts(*providers.READS)
         _refuse_if_needed_again(entry, facts, report.confirmation)
     log_power_action(fleet, facts, entry.name, f"powering off {entry.pve_name} through its BMC")
     result = power_off.power_off(bmc, clock=environment.monotonic, pause=environment.pause)
@@ -181,7 +183,7 @@ def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: 
 
 def _refuse_if_needed_again(entry: NodeEntry, facts: ClusterFacts, confirmed: str) -> None:
     """Raise Refused if the node has rejoined, or has become necessary for quorum, while the prompt was open."""
-    viewers, needed = rules.quorate_viewers(facts, entry), rules.quorum_loss_reason(facts, entry)
+    viewers, needed = rules.quorate_viewers(facts, entry), _quorum_loss_reason(facts, entry)
     if rules.power_off_confirmation(entry, viewers, needed) not in (confirmed, entry.name):
         raise Refused(
             f"refused, no changes were made: the cluster has changed while the prompt was open, "
@@ -190,16 +192,24 @@ def _refuse_if_needed_again(entry: NodeEntry, facts: ClusterFacts, confirmed: st
         )
 
 
+def _quorum_loss_reason(facts: ClusterFacts, entry: NodeEntry) -> str:
+    if not rules.quorate_viewers(facts, entry):
+        return ""
+    return rules.quorum_loss_reason(facts, entry) or provider_checks.qdevice_loss_reason(facts, entry.name)
+
+
 def _plan_power_off(
     fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: ClusterFacts, readings: tuple[PowerReading, ...]
 ) -> PowerReport:
-    viewers, needed_for_quorum = rules.quorate_viewers(facts, entry), rules.quorum_loss_reason(facts, entry)
+    viewers, needed_for_quorum = rules.quorate_viewers(facts, entry), _quorum_loss_reason(facts, entry)
     findings = tuple(
         rules.power_off_findings(entry, readings[-1], viewers, needed=needed_for_quorum, run=_open_run_on(fleet, entry))
     )
     already_off = (
         power_off.is_confirmed_off(list(readings)) and not viewers and all(finding.acceptable for finding in findings)
     )
+    if not already_off:
+        findings += tuple(provider_checks.storage_findings(facts, entry.name))
     return PowerReport(
         cluster=fleet.cluster,
         node=entry.name,

@@ -11,6 +11,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.evidence.power import PowerOutcome, PowerReport
+from pvefleet.findings.drain import STORAGE_GOES_DOWN
 from pvefleet.findings.evidence import POWER_OFF_LOSES_QUORUM
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.views.console import print_labeled
@@ -94,6 +95,9 @@ def _impact(report: PowerReport) -> tuple[str, ...]:
     lines = [f"running guests on {report.node} are stopped hard and lose unsaved data"]
     if report.guests:
         lines.append(f"guests on {report.node}: {listed(report.guests)}")
+    stalled = {vmid for finding in report.findings if finding.code == STORAGE_GOES_DOWN for vmid in finding.affected}
+    if stalled:
+        lines.append(f"guests on other nodes lose their disks: {listed(sorted(stalled, key=int))}")
     if any(finding.code == POWER_OFF_LOSES_QUORUM for finding in report.findings):
         lines.append("the cluster loses quorum; nodes with active HA resources reset themselves")
     return tuple(lines)

@@ -27,6 +27,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.zfs import ZFS
@@ -65,7 +66,7 @@ from pvefleet.runbooks.values import nodes_with_unread_pools, pool_failures
 
 DRILL_SECTIONS = (
     *(GUESTS, GUEST_CONFIGS, REPLICATION, HA),
-    *(ZFS, ROOM, BACKUPS, RESTORE_TESTS, TRANSFER_NETWORKS),
+    *(ZFS, ROOM, BACKUPS, RESTORE_TESTS, TRANSFER_NETWORKS, NEIGHBORS),
 )
 
 _HA_SECONDS, _HA_SECONDS_CRM_LOST = 141, 187

@@ -45,6 +45,7 @@ from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.placement.fit import Need, Obstacle
+from pvefleet.guests.provider_findings import guest_stop_findings, guest_stop_impact
 from pvefleet.guests.replicas.snapshot_disks import (
     jobs_of,
 )
@@ -55,6 +56,7 @@ from pvefleet.guests.steps.guest_lanes import PROGRAMS, READS, TASK_SECONDS, Pla
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.pending_imports import blocking_import_findings, with_import_gate
+from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.guests.steps.start_stop import stop_step
 from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.thin_pools import unwritable_pool_findings
@@ -132,7 +134,9 @@ class RollbackGuest(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "snapshot.rollback"
-    traits = Traits(depends_on=("guest_processes",), status_task="guest.list", next_task="guest.list")
+    traits = Traits(
+        depends_on=("guest_processes",), status_task="guest.list", next_task="guest.list", step_guard=with_provider_gate
+    )
     reads: ClassVar[frozenset[Section]] = frozenset(
         {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, ZFS_REFERENCES, VOLUMES, HELD_GUESTS, *READS}
     ) | {QEMU_VERSIONS, MAPPED_DEVICES}
@@ -169,7 +173,7 @@ class RollbackGuest(Procedure[Premise]):
             lines.append("the lock of an interrupted rollback is removed")
         if premise.newer.names:
             lines.append(f"newer snapshots are deleted: {listed(premise.newer.names)}")
-        return tuple(lines)
+        return (*lines, *guest_stop_impact(facts, _interrupted(guest)))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         guest = select_single_guest(facts, self.guest)
@@ -179,6 +183,7 @@ class RollbackGuest(Procedure[Premise]):
         yield from unwritable_pool_findings(facts, [(guest.vmid, guest.node, storages)])
         findings = tuple(rollback_findings(facts, guest, snapshot))
         yield from findings
+        yield from guest_stop_findings(facts, _interrupted(guest))
         yield from blocking_import_findings(facts, ((guest.node, guest.vmid),))
         if _requested_ha_state(facts, guest) is None:
             message = f"could not read whether guest {guest.vmid} is an HA resource"
@@ -293,6 +298,11 @@ class RollbackGuest(Procedure[Premise]):
                 suggest(f"{PROGRAM} snapshot.rollback {vmid} {self.snapshot}{' --start' if self.start else ''}"),
             ),
         )
+
+
+def _interrupted(guest: Guest) -> tuple[int, ...]:
+    """Return the VMID of the guest if the rollback may have to stop it."""
+    return () if guest.state is GuestState.STOPPED else (guest.vmid,)
 
 
 def _during_deletions(facts: ClusterFacts, guest: Guest, names: Sequence[str]) -> Guest:

@@ -12,6 +12,7 @@ from parsers.storage_cfg import Storage
 
 _ADDRESS_KEY = re.compile(r"(?:net|ipconfig)[0-9]+")
 _STATIC_ADDRESS = re.compile(r"(?:^|,)ip6?=([0-9a-fA-F:.]+)/")
+_MAC_ADDRESS = re.compile(r"=((?:[0-9a-f]{2}:){5}[0-9a-f]{2})(?:,|$)")
 _WITH_PORT = re.compile(r"\[(.+)\](?::[0-9]+)?|([^:]+):[0-9]+")
 _LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 
@@ -42,8 +43,19 @@ class Provider:
 class HostIndex:
     """The nodes and guests of a cluster, by their names and addresses."""
 
-    def __init__(self, nodes: Mapping[str, Iterable[str]], guests: Iterable[tuple[Provider, GuestConf]]) -> None:
-        """Index the names and addresses of each of *nodes*. Of several *guests* with one address, the first counts."""
+    def __init__(
+        self,
+        nodes: Mapping[str, Iterable[str]],
+        guests: Iterable[tuple[Provider, GuestConf]],
+        neighbors: Iterable[tuple[str, str]] = (),
+    ) -> None:
+        """Index the names and addresses of each of *nodes*. Of several *guests* with one address, the first counts.
+
+        *neighbors* are the IP addresses that the nodes have resolved, each with its MAC address in lower case.
+        """
+        addresses_by_mac: dict[str, list[str]] = {}
+        for address, mac in neighbors:
+            addresses_by_mac.setdefault(mac, []).append(address)
         owners: dict[str, set[str]] = {}
         for node, hosts in nodes.items():
             for host in hosts:
@@ -53,7 +65,9 @@ class HostIndex:
             host: Provider(min(names)) for host, names in owners.items() if len(names) == 1 and host not in _LOOPBACK
         }
         for provider, conf in guests:
-            for address in _static_addresses(conf):
+            macs = _mac_addresses(conf) if addresses_by_mac else ()
+            seen = (address for mac in macs for address in addresses_by_mac.get(mac, ()))
+            for address in (*_static_addresses(conf), *seen):
                 self._providers.setdefault(_normalized(address), provider)
             # The name of a guest need not be its name in DNS.
             if name := conf.get("name") or conf.get("hostname"):
@@ -122,6 +136,12 @@ def _static_addresses(conf: GuestConf) -> Iterator[str]:
     for key, value in conf.options:
         if "ip" in value and _ADDRESS_KEY.fullmatch(key):
             yield from _STATIC_ADDRESS.findall(value)
+
+
+def _mac_addresses(conf: GuestConf) -> Iterator[str]:
+    for key, value in conf.options:
+        if key.startswith("net"):
+            yield from _MAC_ADDRESS.findall(value.lower())
 
 
 def _normalized(server: str) -> str:

@@ -8,6 +8,7 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster_power import start_readiness
+from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown, plan_emergency
 from pvefleet.cluster_power.provider_order import wait_for_storages_step, with_provider_levels
 from pvefleet.cluster_power.shutdown_cluster import READS
 from pvefleet.cluster_power.start_cluster import StartCluster
@@ -87,3 +88,15 @@ def test_start_waits_for_a_provided_storage_only_after_its_provider_has_started(
     assert start_readiness.is_ready(provided, start).met
     (is_active,) = wait_for_storages_step(1, ["nas"]).done
     assert is_active(provided).why == "storage nas is not active on pve01"
+
+
+@pytest.mark.slow
+def test_emergency_shutdown_tells_the_nodes_which_guest_is_a_provider_and_is_not_refused() -> None:
+    world = add_server_vm(make_site_world())
+    procedure = EmergencyShutdown(tuple(world.listed), 300)
+
+    planned = plan_emergency(procedure, world.facts(*procedure.reads))
+
+    assert planned.report.refusals == ()
+    assert procedure.order(planned.premise).providers == {"150": (1, ("nas",))}
+    assert "shut down last, as providers of a storage or the QDevice: VM 150" in planned.report.impact

@@ -17,6 +17,7 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.drill_command import run_drill
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.storage.providers import HostIndex, Provider, storage_providers
+from tests.support import restore_plans
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world
 from tests.support.in_memory.state.backups import listing_with
 from tests.support.in_memory.state.qdevice import QNETD_HOST, QDeviceModel
@@ -31,6 +32,7 @@ from tests.support.providers import (
 )
 
 COPIES = Path(__file__).parents[1] / "fixtures/providers"
+NEIGHBOR_TABLE = COPIES.parent / "iproute2-neighbors/ip/several.out"
 NODE, GUEST = Provider("pve02"), Provider("pve01", 150)
 PROBABLE_NODE, PROBABLE_GUEST = Provider("pve02", is_certain=False), Provider("pve01", 150, is_certain=False)
 POOL = "zfspool: tank\n\tpool tank\n\tnodes pve02\n\n"
@@ -263,3 +265,38 @@ def test_only_a_rolling_reboot_reports_that_it_cannot_judge_drbd() -> None:
 
     assert blocking_codes(world, "node.reboot pve01,pve02") == {"DRN-W-0012"}
     assert blocking_codes(world, "node.reboot pve02") == set()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("status", "warns"), [("running", True), ("stopped", False)])
+def test_rollback_warns_before_it_stops_a_storage_guest(status: str, warns: bool) -> None:
+    world, disk = make_drain_world(), "scsi0: local:150/vm-150-disk-0.qcow2,size=4G\n"
+    conf = f"{disk}onboot: 1\nipconfig0: ip={NAS_ADDRESS}/24\nparent: one\n\n[one]\n{disk}snaptime: 1000\n"
+    world.vm(150, "pve03", conf, status=status)
+
+    assert ("DRN-W-0011" in blocking_codes(world, "snapshot.rollback 150 one")) == warns
+
+
+@pytest.mark.slow
+def test_restore_never_stops_a_running_storage_guest() -> None:
+    world = add_server_vm(make_drain_world())
+    world.backup(150)
+
+    report = restore_plans.plan(world, "150").report
+
+    (finding,) = (finding for finding in report.findings if finding.subject == "150")
+    assert report.refusals
+    assert "running" in finding.message
+    assert not finding.acceptable
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("mac", "warns"), [("BC:24:11:0A:0B:96", True), ("BC:24:11:0A:0B:97", False)])
+def test_guest_that_sets_its_own_address_is_found_by_its_mac_address(mac: str, warns: bool) -> None:
+    world = make_drain_world()
+    world.vm(150, "pve03", f"scsi0: local:150/vm-150-disk-0.raw\nnet0: virtio={mac},bridge=vmbr0\n", status="running")
+    world["pve01"].overrides["neighbors"] = (0, NEIGHBOR_TABLE.read_text(), "")
+
+    assert ("DRN-W-0011" in blocking_codes(world, "guest.shutdown 150")) == warns
+    assert ("DRL-W-0008" in codes(report_of(world, "runbook.drill --lost pve03"))) == warns
+    assert ("DRL-W-0008" in codes(report_of(world, "ha.what-if --lost pve03"))) == warns

@@ -17,8 +17,11 @@ from pvefleet.engine import planning, runs
 from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.node_power.command import node_power
+from tests.support.drain_stage import make_drain_world
 from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.qdevice import QNETD_HOST, QDeviceModel
 from tests.support.in_memory.world import make_storage_world
+from tests.support.providers import add_server_vm, serve_nas_from_pve02
 from tests.support.scenarios.evidence_expected_votes import RUN, make_proof
 from tests.support.staged_fleet import fleet_for_stage
 
@@ -267,3 +270,26 @@ def test_power_off_is_refused_when_the_node_rejoins_during_the_confirmation_prom
     with pytest.raises(Refused, match="pve02 is a quorate member now"):
         cluster.run_power("off")
     assert cluster.bmc_commands == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("action", ["off", "cycle"])
+def test_power_off_names_the_guests_of_other_nodes_that_lose_their_disks(tmp_path: Path, action: str) -> None:
+    cluster = ClusterWithBmc(Stage(tmp_path / "stage", serve_nas_from_pve02(make_drain_world())), tmp_path / "bmc")
+    (cluster.directory / "power").write_text("on\n")
+
+    report = cluster.run_power(action, plan=True)
+
+    assert [finding.affected for finding in report.findings if finding.code == "DRN-W-0011"] == [("110",)]
+    assert cluster.run_power("off", confirm="kill pve02").outcome is PowerOutcome.OFF
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("owner", "text"), [("pve02", "kill pve02 and quorum"), ("pve01", "kill pve02")])
+def test_power_off_counts_the_vote_of_a_qnetd_guest_on_the_node(tmp_path: Path, owner: str, text: str) -> None:
+    world = add_server_vm(make_drain_world(2), QNETD_HOST, node=owner)
+    world.device = QDeviceModel()
+    cluster = ClusterWithBmc(Stage(tmp_path / "stage", world), tmp_path / "bmc")
+    (cluster.directory / "power").write_text("on\n")
+
+    assert cluster.run_power("off", plan=True).confirmation == text

@@ -61,6 +61,7 @@ class Site:
     disarmed_at: float = inf
     header: str = ""
     disarm_mode: str = "ignore"
+    providers: dict[str, tuple[int, tuple[str, ...]]] = field(default_factory=dict)
     nodes: dict[str, FakeHost] = field(default_factory=dict)
 
     def add(self, name: str, guests: dict[int, FakeGuest] | None = None) -> FakeHost:
@@ -73,7 +74,9 @@ class Site:
         """Hand the job to the nodes that have responded to a caller, by default all. Return their replies."""
         names = {name: name for name in self.nodes}
         boots = dict.fromkeys(to or names, "boot")
-        order = Order(run, names, boots, AUTHKEY_DIGEST, supports_disarm, ("mark",), header=self.header)
+        order = Order(
+            run, names, boots, AUTHKEY_DIGEST, supports_disarm, ("mark",), header=self.header, providers=self.providers
+        )
         return {
             name: receive(self.nodes[name], {"order": asdict(order), "node": name, "seconds": deadline})
             for name in boots

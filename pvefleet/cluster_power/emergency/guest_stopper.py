@@ -13,6 +13,7 @@ from math import inf
 
 from pvefleet.cluster_power.emergency.cluster_files import ClusterFiles, startup_values
 from pvefleet.cluster_power.emergency.host_program import Host
+from pvefleet.cluster_power.emergency.order import Order
 from pvefleet.cluster_power.emergency.record import GuestOutcome, GuestRecord
 
 DEFAULT_SHUTDOWN_TIMEOUT = 180
@@ -54,8 +55,9 @@ def start_times(guests: Iterable[GuestRecord], start: float, end: float) -> dict
     left. If the reservations exceed the time until *end*, all shrink in proportion.
     """
     needed: dict[int | None, float] = {}
-    for guest in sorted(guests, key=lambda guest: -inf if guest.order is None else -guest.order):
-        needed[guest.order] = max(needed.get(guest.order, 0), guest.down or DEFAULT_SHUTDOWN_TIMEOUT)
+    for guest in sorted(guests, key=lambda guest: -inf if guest.effective_order is None else -guest.effective_order):
+        order = guest.effective_order
+        needed[order] = max(needed.get(order, 0), guest.down or DEFAULT_SHUTDOWN_TIMEOUT)
     scale = min(1.0, max(0.0, end - start) / (sum(needed.values()) or 1))
     times: dict[int | None, float] = {}
     reserved = sum(needed.values())
@@ -67,7 +69,7 @@ def start_times(guests: Iterable[GuestRecord], start: float, end: float) -> dict
 
 def orders_due(guests: Sequence[GuestRecord], *, now: float, start: float, end: float) -> set[int | None]:
     """Return the startup orders that may shut down now: all guests before them have stopped, or their time has come."""
-    running = {guest.order for guest in guests if guest.outcome == GuestOutcome.RUNNING}
+    running = {guest.effective_order for guest in guests if guest.outcome == GuestOutcome.RUNNING}
     times = [(order, time) for order, time in start_times(guests, start, end).items() if order in running]
     return {order for number, (order, time) in enumerate(times) if number == 0 or time <= now}
 
@@ -75,8 +77,8 @@ def orders_due(guests: Sequence[GuestRecord], *, now: float, start: float, end: 
 class GuestStopper:
     """The guests of this node. :meth:`observe` and :meth:`stop` are called repeatedly and never block."""
 
-    def __init__(self, host: Host) -> None:
-        self._host = host
+    def __init__(self, host: Host, order: Order) -> None:
+        self._host, self._order = host, order
         self._attempts: dict[int, _Attempt] = {}
         self.guests: dict[int, GuestRecord] = {}
 
@@ -100,7 +102,7 @@ class GuestStopper:
                 self.guests[vmid] = replace(self.guests[vmid], outcome=outcome)
         for vmid, (kind, pid) in running.items():
             if vmid not in self._attempts:
-                guest = replace(self.guests.get(vmid) or GuestRecord(vmid, kind), outcome=GuestOutcome.RUNNING)
+                guest = replace(self.guests.get(vmid) or self._new_record(vmid, kind), outcome=GuestOutcome.RUNNING)
                 is_target = "\0-incoming\0" in self._host.read(f"/proc/{pid}/cmdline")
                 attempt = _Attempt(pid, self._query_state(guest), is_owned=not is_target)
                 self.guests[vmid], self._attempts[vmid] = guest, attempt
@@ -119,7 +121,7 @@ class GuestStopper:
         now = self._host.monotonic()
         for vmid, attempt in self._attempts.items():
             guest = self.guests[vmid]
-            if attempt.asked_at is None and guest.order in due:
+            if attempt.asked_at is None and guest.effective_order in due:
                 attempt.asked_at = now
             limit = force_at
             if attempt.asked_at is not None and guest.down:
@@ -133,6 +135,10 @@ class GuestStopper:
         """Record that the remaining guests lose their power with the node."""
         for vmid in self._attempts:
             self.guests[vmid] = replace(self.guests[vmid], outcome=GuestOutcome.SURVIVED)
+
+    def _new_record(self, vmid: int, kind: str) -> GuestRecord:
+        level, serves = self._order.providers.get(str(vmid), (0, ()))
+        return GuestRecord(vmid, kind, provider_level=level, serves=tuple(serves))
 
     def _query_state(self, guest: GuestRecord) -> Future[str]:
         return self._host.background(lambda: self._state(guest))

@@ -76,7 +76,7 @@ class JobState:
     def __init__(self, host: Host, bundle: Mapping[str, Any], record: NodeRecord) -> None:
         self.host, self.order, self.record = host, Order(**bundle["order"]), record
         self.first_number = ENTRIES_PER_NODE * (sorted(self.order.hostnames).index(record.node) + 1)
-        self.stopper = GuestStopper(host)
+        self.stopper = GuestStopper(host, self.order)
         self.files: ClusterFiles | None = None
         self.last_files = ClusterFiles()
         self.has_read_files = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 HAND_OVER_STEP, HA_STEP = "hand-over", "ha/disarm"
 END_NUMBER = 10**6
@@ -50,6 +50,7 @@ class Order:
         supports_disarm: all nodes support ``disarm-ha``.
         mark: the command that records the shutdown for ``cluster.status`` and the agent.
         header, first_entry: the start of the run journal; empty if the nodes already have the journal.
+        providers: the level and the storages of each guest that provides a storage or the QDevice, by VMID.
     """
 
     run: str
@@ -62,6 +63,7 @@ class Order:
     fingerprint: str = ""
     header: str = ""
     first_entry: str = ""
+    providers: Mapping[str, tuple[int, Sequence[str]]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

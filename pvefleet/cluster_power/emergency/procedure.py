@@ -15,6 +15,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.standing import without_unjoined_nodes
 from pvefleet.cluster.releases import lacks_disarm_command
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power import shutdown_marker
@@ -31,6 +32,8 @@ from pvefleet.cluster_power.emergency.order import (
     off_step,
 )
 from pvefleet.cluster_power.emergency.record import PROCEDURE, GuestRecord
+from pvefleet.cluster_power.provider_order import with_provider_levels
+from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.advice import NextStep, next_steps, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -56,8 +59,10 @@ from pvefleet.findings.emergency import (
     EMERGENCY_WATCHDOG_RESET,
 )
 from pvefleet.findings.node import HOSTNAME_MISMATCH
-from pvefleet.guests.inventory import CONSOLE_TASKS
+from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.guests.providers import READS as PROVIDER_READS
 from pvefleet.guests.startup import startup_of
+from pvefleet.guests.steps.downtime import impact_line
 
 HAND_OVER_TIMEOUT = 20.0
 
@@ -73,6 +78,7 @@ class Premise:
         authkey: the digest of the cluster's authkey.
         supports_disarm: no node is known to lack the ``disarm-ha`` command.
         ceph_nodes: the nodes that are known to run Ceph services.
+        providers: the running guests that are known to provide a storage or the QDevice.
     """
 
     cluster: str
@@ -81,6 +87,7 @@ class Premise:
     authkey: str = ""
     supports_disarm: bool = True
     ceph_nodes: tuple[str, ...] = ()
+    providers: tuple[ClusterGuest, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +100,7 @@ class EmergencyShutdown(Procedure[Premise]):
     """
 
     name: ClassVar[str] = PROCEDURE
-    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX})
+    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX}) | PROVIDER_READS
     traits = Traits(members_only=True, next_task="cluster.start")
 
     nodes: tuple[str, ...] = ()
@@ -149,6 +156,7 @@ class EmergencyShutdown(Procedure[Premise]):
             authkey=facts.fingerprint.authkey,
             supports_disarm=not any(map(lacks_disarm_command, versions)),
             ceph_nodes=tuple(name for name in boots if _runs_ceph(facts, name)),
+            providers=_running_providers(facts),
         )
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
@@ -162,7 +170,8 @@ class EmergencyShutdown(Procedure[Premise]):
         return (
             *((f"shut down until cluster.start: {count(len(vmids), 'guest')} ({listed(vmids)})",) if vmids else ()),
             f"guests that are still running after about {force_at:.0f} s{sooner} are forced off and may lose data",
-            *_describe_limits(_running_guests(facts), force_at),
+            *impact_line("shut down last, as providers of a storage or the QDevice", premise.providers),
+            *_describe_limits(_running_guests(facts, premise.providers), force_at),
             f"powered off: {listed(tuple(premise.boots))}{also}",
             "this cannot be canceled: the nodes continue without this command",
         )
@@ -193,7 +202,9 @@ class EmergencyShutdown(Procedure[Premise]):
     def order(self, premise: Premise) -> Order:
         """Return the instructions for the nodes, without the start of the run journal."""
         mark = shutdown_marker.mark_argv(self.run, auto_start=self.auto_start)
-        return Order(self.run, premise.hostnames, premise.boots, premise.authkey, premise.supports_disarm, mark)
+        order = Order(self.run, premise.hostnames, premise.boots, premise.authkey, premise.supports_disarm, mark)
+        providers = {str(guest.vmid): (guest.provider_level, guest.serves) for guest in premise.providers}
+        return replace(order, providers=providers)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane. Its steps count as done once the nodes have been off, so a resume then closes the run."""
@@ -257,24 +268,36 @@ def plan_emergency(procedure: EmergencyShutdown, facts: ClusterFacts) -> plannin
     return replace(planned, report=report)
 
 
-def _running_guests(facts: ClusterFacts) -> list[GuestRecord]:
+def _running_providers(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+    running = (guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
+    guests = with_provider_levels(facts, [ClusterGuest(guest.vmid, guest.type, guest.node) for guest in running])
+    return tuple(guest for guest in guests if guest.provider_level)
+
+
+def _running_guests(facts: ClusterFacts, providers: Sequence[ClusterGuest]) -> list[GuestRecord]:
+    levels = {guest.vmid: guest.provider_level for guest in providers}
     guests = []
     for node in facts.responding_nodes:
         processes = node.guest_processes.value if node.guest_processes else None
         for guest in (node.marks.guests.value if node.marks else None) or ():
             if processes and guest.vmid in processes.of_type(guest.type):
                 startup = startup_of(guest.conf)
-                guests.append(GuestRecord(guest.vmid, guest.type, order=startup.order, down=startup.down))
+                record = GuestRecord(guest.vmid, guest.type, order=startup.order, down=startup.down)
+                guests.append(replace(record, provider_level=levels.get(guest.vmid, 0)))
     return sorted(guests, key=lambda guest: guest.vmid)
 
 
 def _describe_limits(guests: Sequence[GuestRecord], force_at: float) -> Iterator[str]:
     """Yield when each later startup order begins to shut down, and which guests have a shorter limit of their own."""
     if later := list(start_times(guests, 0.0, force_at).items())[1:]:
-        times = ", ".join(f"order {order} after about {seconds:.0f} s" for order, seconds in later)
+        times = ", ".join(f"{_group_name(order)} after about {seconds:.0f} s" for order, seconds in later)
         yield f"later startup orders begin to shut down at the latest: {times}"
     if limits := [f"{guest.label} after {guest.down} s" for guest in guests if guest.down and guest.down < force_at]:
         yield f"forced off sooner, counted from the shutdown request (down=): {listed(limits)}"
+
+
+def _group_name(order: int | None) -> str:
+    return "providers" if order is not None and order < 0 else f"order {order}"
 
 
 def _off_title(node: str, premise: Premise) -> str:

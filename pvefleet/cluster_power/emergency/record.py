@@ -58,6 +58,8 @@ class GuestRecord:
         ha_state: the requested state of the guest's HA resource; empty for a non-HA guest, or if it is unknown.
         lock: the lock that is still in the guest's configuration.
         was_running: False if the process only served a backup or a migration, or the node does not own the guest.
+        provider_level: above 0 if the guest provides a storage or the QDevice. A higher level is shut down later.
+        serves: the storages that the guest provides for the disks of running guests.
     """
 
     vmid: int
@@ -70,6 +72,13 @@ class GuestRecord:
     lock: str = ""
     was_running: bool = True
     outcome: str = GuestOutcome.RUNNING
+    provider_level: int = 0
+    serves: tuple[str, ...] = ()
+
+    @property
+    def effective_order(self) -> int | None:
+        """The startup order. That of a provider is negative, so that it is shut down after all other guests."""
+        return -self.provider_level or self.order
 
     @property
     def label(self) -> str:

@@ -36,4 +36,7 @@ def as_shutdown_premise(cluster: str, records: Sequence[NodeRecord]) -> Premise:
 
 def _guest(guest: GuestRecord, record: NodeRecord) -> ClusterGuest:
     ha = None if guest.ha_state in ("", IGNORED) else HaSettings(guest.ha_state)
-    return ClusterGuest(guest.vmid, guest.type, record.node, guest.name, Startup(guest.order, guest.up, guest.down), ha)
+    startup = Startup(guest.order, guest.up, guest.down)
+    return ClusterGuest(
+        guest.vmid, guest.type, record.node, guest.name, startup, ha, guest.provider_level, guest.serves
+    )

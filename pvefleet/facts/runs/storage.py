@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from parsers.errors import ParseError
+from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.runs.held_run import FOLDER
@@ -56,5 +57,5 @@ def _parse(text: str) -> RunStorage:
 
 RUN_STORAGE = ParsedSection("run-storage", (Source("run-storage", _COMMAND, 3),), parse_run_storage)
 """The state of the file system that holds the lease and the run journals."""
-PLAN_SECTIONS = frozenset[Section]({RUN_STORAGE, DATABASE_ERROR, MAPPED_DEVICES})
-"""What every plan reads besides the sections of its procedure: whether the nodes can still write."""
+PLAN_SECTIONS = frozenset[Section]({RUN_STORAGE, DATABASE_ERROR, MAPPED_DEVICES, NEIGHBORS})
+"""What every plan reads besides the sections of its procedure: whether the nodes can write, and who serves them."""

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from pvefleet.cluster_power.emergency.record import GuestOutcome
+from pvefleet.cluster_power.emergency.restore import as_shutdown_premise
 from tests.support.emergency_nodes import FakeGuest, Site
 
 
@@ -211,3 +212,17 @@ def test_emergency_job_uses_acpi_for_a_vm_whose_guest_agent_is_not_running(site:
     site.shut_down(60)
 
     assert guest.requests == ["ACPI"]
+
+
+@pytest.mark.parametrize("client_seconds", [8, inf])
+def test_emergency_job_shuts_a_provider_down_after_the_guests_of_all_nodes(site: Site, client_seconds: float) -> None:
+    server, client = FakeGuest(3), FakeGuest(client_seconds, config={"startup": "order=0"})
+    site.add("pve01", {150: server})
+    site.add("pve02", {100: client})
+    site.providers = {"150": (1, ("nas",))}
+    site.shut_down(120)
+
+    assert server.asked_at >= client.asked_at + 8
+    guests = as_shutdown_premise("lab", list(site.records().values())).guests
+    assert [(guest.vmid, guest.provider_level, guest.serves) for guest in guests] == [(100, 0, ()), (150, 1, ("nas",))]
+    assert site.records()["pve01"].guests[0].outcome == GuestOutcome.SHUT_DOWN

@@ -1,0 +1,26 @@
+"""Add the gates that depend on the cluster as it is when a run starts, resumes or is undone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Any
+
+from pvefleet.cluster.runs.report import TakenRisk
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Reads
+
+
+def with_step_guard(
+    procedure: Procedure[Any],
+    lanes: tuple[Lane, ...],
+    observe: Callable[[Reads], ClusterFacts],
+    accepted: Iterable[TakenRisk],
+) -> tuple[Lane, ...]:
+    """Return *lanes* with the gates of the procedure's ``step_guard``."""
+    guard = procedure.traits.step_guard
+    if guard is None:
+        return lanes
+    keys = frozenset(f"{risk.code}:{risk.subject}" for risk in accepted)
+    return tuple(replace(lane, steps=tuple(guard(step, observe, keys) for step in lane.steps)) for lane in lanes)
