@@ -170,6 +170,25 @@ def test_a_node_whose_proxy_fails_is_reached_through_a_peer(site: Site, configur
     assert (node.run(("true",), timeout=5).exit, node.via) == (0, "127.0.0.9:22 via pve02")
 
 
+@pytest.mark.parametrize("was_rejected", [True, False])
+def test_a_closed_connection_leads_through_a_peer_unless_the_node_has_rejected_the_key(
+    site: Site, was_rejected: bool
+) -> None:
+    direct, through_peer = site.server(login="reject"), site.server()
+    peer = site.entry("pve02", site.server("pve02", forwards={("127.0.0.9", 22): through_peer.endpoint}).endpoint)
+    (node,) = site.connect(site.entry("pve01", direct.endpoint, links=("127.0.0.9",)), peers=(peer,))
+    if was_rejected:
+        assert login_error(node).reason is Reason.AUTH_REJECTED
+    direct.behaviour.greeting = "close"
+
+    if was_rejected:
+        assert [login_error(node).reason for _ in range(2)] == [Reason.CLOSED] * 2
+        direct.behaviour.greeting, direct.behaviour.login = "ssh", "accept"
+
+    assert node.run(("true",), timeout=5).exit == 0
+    assert (direct.logins, through_peer.logins) == ((1, 0) if was_rejected else (0, 1))
+
+
 def test_missing_or_hung_ssh_agent_is_reported_as_a_local_key_problem(site: Site, configure: Configure) -> None:
     entry = replace(site.entry("pve01", site.server().endpoint), identity=None)
     with tempfile.TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX) as agent:
