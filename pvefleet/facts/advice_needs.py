@@ -25,6 +25,7 @@ from pvefleet.facts.pve.node_logins import NODE_LOGINS, TRANSFER_NETWORKS
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
+from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 
 
@@ -89,7 +90,7 @@ REPAIR_MIGRATION = AdviceNeed(
     (*REPAIR_JOB.sections, *REPAIR_START.sections, GUEST_TASKS),
     lambda facts: any(node.ha and node.ha.failing_migrations for node in facts.nodes),
 )
-REPAIR_BACKUP = AdviceNeed((LOCAL_VOLUMES, ZFS), _has_a_failed_backup)
+REPAIR_BACKUP = AdviceNeed((LOCAL_VOLUMES, VOLUMES, ZFS), _has_a_failed_backup)
 POWER_ON_NODE = AdviceNeed((REPLICATION, HA, BLACK_BOX), _is_a_node_missing)
 SALVAGE_DATA = AdviceNeed((GUEST_CONFIGS, ZFS, HA), lambda facts: bool(unsynced_replicas(facts)))
 START_UNLOCKED_GUEST = AdviceNeed((GUESTS, HELD_GUESTS), _has_a_lock_without_task)

@@ -81,3 +81,23 @@ FULL_DISK_RESETS_NODE = Kind(
     ),
     pvefleet_step("Follow the runbook for a full disk", "pvefleet runbook.show disk-full --set node={subject}"),
 )
+
+_UNKNOWN_PLUGIN = (
+    "A third-party plugin can declare in its code that its storages are shared, so storage.cfg does not show it. If "
+    "the storage is local, HA cannot recover these guests, and their replication jobs fail."
+)
+
+SHARING_NOT_CHECKED = Kind(
+    "STO-I-0009",
+    "it was not checked whether a third-party storage is shared",
+    _UNKNOWN_PLUGIN,
+    pvefleet_step("Run the full check, which asks Proxmox VE", "pvefleet cluster.check"),
+)
+
+SHARING_UNKNOWN = Kind(
+    "STO-W-0010",
+    "Proxmox VE did not report whether a third-party storage is shared",
+    _UNKNOWN_PLUGIN,
+    native_step("Check the storage and its plugin on {node}", "pvesm status --storage {subject}", node="{node}"),
+    acceptable=True,
+)

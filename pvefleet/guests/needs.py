@@ -18,13 +18,13 @@ from pvefleet.cluster.replicas.volumes import (
     dataset_of,
     first_volume,
     is_excluded,
-    is_shared,
     split_properties,
     volume_of,
 )
 from pvefleet.facts.guests.prerequisites import Version, pinned_version
 from pvefleet.guests.cpu_models import required_cpu_flags
 from pvefleet.guests.startup import Startup, parse_startup
+from pvefleet.storage.types import is_shared
 
 MIB = 2**20
 _DEFAULT_MEMORY = "512"

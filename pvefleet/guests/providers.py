@@ -18,11 +18,11 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.section import Reads
+from pvefleet.facts.section import Section
 from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.storage.providers import HostIndex, Provider, is_replicated_by_nodes, storage_providers
 
-READS: Reads = frozenset({GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, TRANSFER_NETWORKS, NEIGHBORS})
+READS = frozenset[Section]({GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, TRANSFER_NETWORKS, NEIGHBORS})
 """The sections from which providers are found. Without the last two, fewer addresses are known."""
 
 

@@ -19,7 +19,6 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.state import bytes_of
 from pvefleet.storage.operations import snapshot_allocates_full_size
 from pvefleet.storage.types import is_shared
-from pvefleet.storage.types import uses_volume_chain as uses_volume_chain
 
 RamStates = Mapping[int, tuple[str, int]]
 """For each VMID, the storage on which the VM's RAM is saved and the size in bytes."""

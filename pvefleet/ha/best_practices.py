@@ -18,7 +18,7 @@ from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.quorum.state import quorum_row
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.replicas.volumes import is_shared, local_disks
+from pvefleet.cluster.replicas.volumes import local_disks
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -35,6 +35,7 @@ from pvefleet.guests.replicas.coverage import steps_before_move
 from pvefleet.ha.estimate import check_target_fit, estimate_placement, guest_size
 from pvefleet.ha.forecast import PredictedOutcome
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.storage.types import is_shared
 
 _STARTED_STATES = frozenset({None, "enabled", "started"})
 """The requested states in which HA keeps a guest running."""

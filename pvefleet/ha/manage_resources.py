@@ -26,7 +26,9 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
+from pvefleet.findings.storage import SHARING_UNKNOWN
 from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
@@ -38,6 +40,7 @@ from pvefleet.guests.selector import parse
 from pvefleet.guests.steps import guest_state, pending_imports
 from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.guests.steps.state_deviations import GuestPromise
+from pvefleet.guests.unknown_sharing import unknown_sharing_findings
 from pvefleet.ha import impact, resource_steps, rule_steps
 from pvefleet.ha.forced_stop import shutdown_finding
 from pvefleet.ha.resource_steps import DEFAULTS, DISABLED, IGNORED, STARTED, STOPPED, HaSettings, ResourceChange
@@ -203,6 +206,7 @@ class AddGuests(_ManageGuests):
     """
 
     name: ClassVar[str] = "ha.add"
+    reads: ClassVar[frozenset[Section]] = _ManageGuests.reads | {PLUGIN_SHARING}
 
     state: str = ""
     options: tuple[tuple[str, str], ...] = ()
@@ -224,6 +228,8 @@ class AddGuests(_ManageGuests):
         ha, changes = self._changes(facts)
         yield from _missing_replica_findings(facts, ha, changes)
         new = {change.sid for change in changes}
+        added = (guest.vmid for guest in self._selected_guests(facts) if sid_of(guest) in new)
+        yield from unknown_sharing_findings(replication_view(facts), added, SHARING_UNKNOWN)
         storages = replication_view(facts).storages
         for guest in self._selected_guests(facts):
             if sid_of(guest) not in new or guest.conf is None or storages is None:

@@ -19,6 +19,7 @@ from pvefleet.facts.isolation import ISOLATION
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.pve.ha import HA, HA_HISTORY
 from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
+from pvefleet.findings.storage import SHARING_NOT_CHECKED
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.real_state_findings import stopped_ha_guest_findings
 from pvefleet.guests.replicas.coverage import coverage_findings
@@ -47,6 +48,6 @@ def ha_status_report(facts: ClusterFacts) -> HaReport:
     cover = coverage_findings(
         replication_view(facts), ha, allowed_nodes_by_sid(ha), facts.cluster or facts.here or "cluster"
     )
-    missing_replicas = [finding for finding in cover if finding.code == HA_NODE_WITHOUT_REPLICA]
+    about_disks = [finding for finding in cover if finding.code in (HA_NODE_WITHOUT_REPLICA, SHARING_NOT_CHECKED)]
     findings = [*report.findings, *stopped_ha_guest_findings(facts), *best_practice_findings(facts, members)]
-    return replace(report, **common_fields(facts, [*findings, *missing_replicas]))
+    return replace(report, **common_fields(facts, [*findings, *about_disks]))

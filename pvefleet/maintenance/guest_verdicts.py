@@ -16,7 +16,7 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.replicas.volumes import first_volume, is_shared, split_properties
+from pvefleet.cluster.replicas.volumes import first_volume, split_properties
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.errors import Refused
@@ -39,6 +39,7 @@ from pvefleet.maintenance.rule_choice import choose_rules
 from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
 from pvefleet.migration.migrate_and_failback import migration_row
 from pvefleet.migration.plan import largest_first, open_doubts, place_guest
+from pvefleet.storage.types import is_shared
 
 SHUT_DOWN, OFF = "shut down", "off, stays"
 _BY_LOAD = "HA may choose another node, depending on the current load"

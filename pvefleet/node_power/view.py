@@ -97,7 +97,7 @@ def _impact(report: PowerReport) -> tuple[str, ...]:
         lines.append(f"guests on {report.node}: {listed(report.guests)}")
     stalled = {vmid for finding in report.findings if finding.code == STORAGE_GOES_DOWN for vmid in finding.affected}
     if stalled:
-        lines.append(f"guests on other nodes lose their disks: {listed(sorted(stalled, key=int))}")
+        lines.append(f"guests on other nodes lose their disks: {listed(sorted(map(int, stalled)))}")
     if any(finding.code == POWER_OFF_LOSES_QUORUM for finding in report.findings):
         lines.append("the cluster loses quorum; nodes with active HA resources reset themselves")
     return tuple(lines)

@@ -15,6 +15,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.node_logins import REPLICATION
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.findings.jobs import JOBS_NOT_DECLARED
 from pvefleet.guests.placement import transfer_fit
 from pvefleet.guests.placement.replica_fit import (
@@ -61,7 +62,7 @@ class ApplyJobs(Procedure[ApplyPremise]):
     """
 
     name: ClassVar[str] = "replication.apply"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS | {GUESTS}
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS | {GUESTS, PLUGIN_SHARING}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     entries: tuple[Declaration, ...]

@@ -16,6 +16,7 @@ from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.node_logins import REPLICATION
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.findings.jobs import JOB_CANNOT_RUN_NOW
 from pvefleet.guests.placement import transfer_fit
 from pvefleet.guests.placement.replica_fit import REPLICA_READS, jobs_with_existing_replica, replica_fit_findings
@@ -42,7 +43,7 @@ class CreateJob(Procedure[CreateJobPremise]):
     """Create a replication job."""
 
     name: ClassVar[str] = "replication.create"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS | {PLUGIN_SHARING}
     traits = Traits(status_task="replication.status", next_task="replication.status --watch 10")
 
     guest: int

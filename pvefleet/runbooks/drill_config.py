@@ -9,7 +9,6 @@ from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import ha_model_for_forecast
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.model import effective_target, replication_view
-from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import why_left_to_ha
 from pvefleet.guests.backup.backups import disks_outside_backup, job_coverage
@@ -21,7 +20,7 @@ from pvefleet.ha.what_if_report import GuestForecast
 from pvefleet.runbooks.drill_providers import StorageLoss
 from pvefleet.runbooks.drill_report import DrillMethod, GuestDrill
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
-from pvefleet.storage.types import is_sharing_unknown
+from pvefleet.storage.types import is_shared, is_sharing_unknown
 
 
 def configured_recoveries(

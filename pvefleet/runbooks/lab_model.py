@@ -15,7 +15,6 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.replicas.model import effective_target, replication_view
-from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
@@ -23,6 +22,7 @@ from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.storage.types import is_local_zfs, is_shared
 
 LabRequest = tuple[str, ...]
 """A request to the lab, such as ``("shell", NODE, TEXT)`` or ``("kill", NODE)``."""
@@ -123,7 +123,7 @@ def _section(head: str, options: Mapping[str, object]) -> str:
 def _storage_section(storage: Storage) -> str:
     """Return a storage.cfg section that preserves the storage's name, whether it is shared, and whether it is ZFS."""
     content = {"content": ",".join(storage.content) or None}
-    if storage.type == "zfspool":
+    if is_local_zfs(storage):
         return _section(f"zfspool: {storage.id}", {"pool": "rpool/data", "sparse": 1, **content})
     if is_shared(storage) and {"images", "rootdir"} & set(storage.content):
         return _section(f"lvm: {storage.id}", {"vgname": storage.id, "shared": 1, "content": "images,rootdir"})

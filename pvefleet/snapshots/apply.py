@@ -15,6 +15,7 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY
 from pvefleet.findings.disks import THIN_POOL_FAILED, THIN_POOL_FULL
 from pvefleet.findings.snapshots import (
@@ -60,7 +61,8 @@ class ApplySnapshots(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "snapshot.apply"
-    reads: ClassVar[frozenset[Section]] = CreateSnapshots.reads | PruneSnapshots.reads
+    # A generated name is not looked up on the disks.
+    reads: ClassVar[frozenset[Section]] = (CreateSnapshots.reads - {VOLUMES}) | PruneSnapshots.reads
     traits = Traits(
         stops_all=False,
         status_task="guest.list",

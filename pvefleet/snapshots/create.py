@@ -10,14 +10,15 @@ from typing import Any, ClassVar
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import is_blocked
-from pvefleet.core.advice import NextStep, pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import named
+from pvefleet.core.formatting import named, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
+from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -28,9 +29,10 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
+from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.snapshots import SNAPSHOT_NAME_TAKEN_ON_DISK, SNAPSHOTS_UNSUPPORTED
-from pvefleet.guests.inventory import Guest
+from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.steps import guest_marks
 from pvefleet.guests.steps.diagnosis import guest_diagnosis
@@ -78,7 +80,7 @@ class CreateSnapshots(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset(
         {
             *(QUORUM, GUEST_CONFIGS, GUESTS),
-            *(REPLICATION_CONFIG, STORAGES, ZFS, QEMU_VERSIONS, MAPPED_DEVICES),
+            *(REPLICATION_CONFIG, STORAGES, ZFS, QEMU_VERSIONS, MAPPED_DEVICES, VOLUMES),
             *READS,
         }
     )
@@ -183,7 +185,8 @@ class CreateSnapshots(Procedure[Premise]):
         return Details(notes=(note,))
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
-        return undo_advice(outcome.premise, outcome)
+        yield from _incomplete_snapshot_advice(outcome)
+        yield from undo_advice(outcome.premise, outcome)
 
     def _limits(self, premise: Premise) -> Limits:
         return Limits(len(premise.guests), len(premise.guests)) if self.group else self.limits
@@ -205,6 +208,7 @@ class CreateSnapshots(Procedure[Premise]):
             gate=(
                 *(partial(guest_marks.is_free_to_change, node=member.node, vmid=member.vmid) for member in together),
                 partial(detached.is_not_running, node=node, task=place.task),
+                partial(guest_marks.has_no_incomplete_snapshot, node=node, vmid=vmid, name=name),
             ),
             gate_timeout=self.wait,
             act=(queue_snapshot(place, name, options, max_parallel=self._limits(premise).node),),
@@ -219,6 +223,19 @@ class CreateSnapshots(Procedure[Premise]):
             watch=(watch_queue(node),),
             timeout=TASK_SECONDS,
         )
+
+
+def _incomplete_snapshot_advice(outcome: Outcome[Premise]) -> Iterator[NextStep]:
+    """Yield the deletion of the incomplete snapshots because of which steps were refused."""
+    premise = outcome.premise
+    refused = {place.vmid for place in premise.guests if outcome.phases.get(f"create/{place.vmid}") == Phase.REFUSED}
+    if not (refused and outcome.observe):
+        return
+    guests = guest_inventory(outcome.observe(frozenset({GUESTS, GUEST_CONFIGS}))).guests
+    if vmids := snapshot_guests.incomplete_namesakes(
+        (guest for guest in guests if guest.vmid in refused), premise.name
+    ):
+        yield suggest(f"{PROGRAM} snapshot.delete {selector_for(vmids)} {premise.name}")
 
 
 def undo_advice(premise: Premise, outcome: Outcome[Any]) -> Iterator[NextStep]:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import filterfalse
 
 from pvefleet.cluster.replicas.model import ReplicationView, replication_view
-from pvefleet.cluster.replicas.volumes import REPLICABLE, dataset_of
+from pvefleet.cluster.replicas.volumes import dataset_of
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -26,13 +26,14 @@ from pvefleet.guests.replicas.snapshot_disks import (
 from pvefleet.guests.replicas.state import latest_common_snapshot
 from pvefleet.guests.selector import Selector
 from pvefleet.guests.storages import ram_state_volumes
+from pvefleet.guests.volume_snapshots import RAM_STATE_NAME
 from pvefleet.guests.volume_users import users_of
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.external_tools import tool_of_snapshot, tools_of_snapshots
 from pvefleet.snapshots.orphan_proof import Candidate, missing_on_disk, with_command
 from pvefleet.snapshots.report import ExternalSnapshots, Orphan, OrphanKind, OrphansReport
 from pvefleet.snapshots.unread_storages import unread_storage_findings, unread_zfs_storages
-from pvefleet.snapshots.volume_snapshots import RAM_STATE_NAME
+from pvefleet.storage.types import is_local_zfs
 
 _VOLUME = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
 _JOB = re.compile(rf"{REPLICATION_PREFIX}([0-9]+-[0-9]+)_[0-9]+__")
@@ -224,9 +225,7 @@ def _candidate(facts: ClusterFacts, orphan: Orphan, destroyed: str) -> Candidate
         orphan,
         f"zfs destroy {shlex.quote(destroyed)}",
         _list_command(orphan.dataset),
-        tuple(
-            name for name, storage in storages.items() if storage.type == REPLICABLE and storage.get("pool") == parent
-        ),
+        tuple(name for name, storage in storages.items() if is_local_zfs(storage) and storage.get("pool") == parent),
         deletes_volume=destroyed == orphan.dataset,
     )
 

@@ -20,6 +20,8 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.storage_fit import NodeStorages, node_storages
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
+from pvefleet.guests.storages import volumes_of
+from pvefleet.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.snapshots.saved_ram import can_save_ram
 from pvefleet.storage.operations import can_snapshot, is_volume_chain
 
@@ -92,20 +94,22 @@ def rollback_obstacles(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapsho
 def name_conflicts_on_disk(facts: ClusterFacts, guests: Iterable[Guest], name: str) -> Mapping[int, str]:
     """Return the guests that have a snapshot *name* on a disk but not in their configuration, each with a message.
 
-    *facts* need REPLICATION_CONFIG and ZFS.
+    *facts* need REPLICATION_CONFIG, ZFS and VOLUMES.
     """
     storages, found = replication_view(facts).storages or {}, {}
     for guest in guests:
         pool = pools_by_node(facts).get(guest.node)
-        if pool is None or guest.conf is None or any(snapshot.name == name for snapshot in guest.conf.snapshots):
+        if guest.conf is None or any(snapshot.name == name for snapshot in guest.conf.snapshots):
             continue
         own_disks = (
             disk for disk in local_disks(guest.conf, storages) if disk.replicable and _DISK.fullmatch(disk.key)
         )
         disks = [dataset_of(disk.name, storages) for disk in own_disks]
         conflicting = [
-            disk for disk in disks if any(snapshot.name == name for snapshot in pool.snapshots.get(disk, ()))
+            disk for disk in disks if pool and any(snapshot.name == name for snapshot in pool.snapshots.get(disk, ()))
         ]
+        volumes = (f"{storage}:{volume}" for storage, volume in volumes_of(guest.conf))
+        conflicting += (volume for volume in volumes if is_snapshot_listed(facts, guest.node, volume, name))
         if conflicting:
             found[guest.vmid] = (
                 f"snapshot {name} exists on {', '.join(conflicting)}, but not in the guest's configuration"

@@ -13,7 +13,7 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.cluster.replicas.target_only import replicated_datasets
-from pvefleet.cluster.replicas.volumes import REPLICABLE, dataset_of
+from pvefleet.cluster.replicas.volumes import dataset_of
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import manual_step, native_step
 from pvefleet.core.finding import Finding
@@ -24,6 +24,7 @@ from pvefleet.findings.snapshots import BOOKMARKS_BLOCK_ROLLBACK, REPLICA_SNAPSH
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node, zfs_datasets
 from pvefleet.guests.storages import volumes_of
+from pvefleet.storage.types import is_local_zfs
 
 RollbackPoints = tuple[tuple[str, int], ...]
 """Each dataset of a rollback, with the transaction group of the snapshot that it is rolled back to."""
@@ -114,7 +115,7 @@ def _saved_ram(snapshots: Iterable[GuestSnapshot], storages: Mapping[str, Storag
     return {
         dataset_of(volume, storages): name
         for volume, name in volumes.items()
-        if (storage := storages.get(volume.partition(":")[0])) and storage.type == REPLICABLE
+        if (storage := storages.get(volume.partition(":")[0])) and is_local_zfs(storage)
     }
 
 

@@ -10,7 +10,6 @@ from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.replicas.volumes import REPLICABLE
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import UsageError
@@ -45,6 +44,7 @@ from pvefleet.snapshots.prerequisites import rollback_obstacles
 from pvefleet.snapshots.rollback_space import rollback_space_findings
 from pvefleet.snapshots.unread_storages import unread_volume_findings
 from pvefleet.storage.operations import rolls_back_only_to_newest
+from pvefleet.storage.types import is_local_zfs
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +114,7 @@ def _newer_in_config(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[st
     chains = {
         (storage, name)
         for storage, name in volumes_of(snapshot)
-        if storage in storages and storages[storage].type != REPLICABLE
+        if storage in storages and not is_local_zfs(storages[storage])
         if rolls_back_only_to_newest(storages[storage], name)
     }
     for other in guest.conf.snapshots if guest.conf and chains else ():

@@ -16,7 +16,7 @@ from pvefleet.findings.snapshots import FREE_SPACE_UNKNOWN, ROLLBACK_IMPOSSIBLE
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.state import bytes_of
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
-from pvefleet.snapshots.volume_snapshots import storage_listings
+from pvefleet.guests.volume_snapshots import storage_listings
 from pvefleet.storage.operations import rollback_bytes
 
 _GIB = 2**30

@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.replicas.volumes import REPLICABLE, is_shared
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -15,6 +14,7 @@ from pvefleet.findings.snapshots import SAVED_RAM_BREAKS_REPLICATION
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import memory_mib
 from pvefleet.guests.storages import RamStates, storages_of
+from pvefleet.storage.types import is_local_zfs, is_shared
 
 _MIB = 2**20
 _EXTRA_MIB = 500
@@ -68,7 +68,7 @@ def ram_replication_blockers(
 def memory_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Finding]:
     """Yield a finding for each replicated VM whose saved RAM could not be replicated. *facts* need REPLICATION."""
     replication = replication_view(facts)
-    on_zfs = next((storage.id for storage in (replication.storages or {}).values() if storage.type == REPLICABLE), "")
+    on_zfs = next((storage.id for storage in (replication.storages or {}).values() if is_local_zfs(storage)), "")
     for vmid, reason in _ram_not_replicable(facts, guests).items():
         message = f"replication of VM {vmid} would fail: {reason}"
         yield SAVED_RAM_BREAKS_REPLICATION.finding(str(vmid), message, node=replication.node_of(vmid), storage=on_zfs)
@@ -81,6 +81,6 @@ def _ram_not_replicable(facts: ClusterFacts, guests: Iterable[Guest]) -> Mapping
     for guest in guests:
         if guest.vmid in replicated and guest.conf is not None and can_save_ram(guest):
             name = storage_of_memory(guest.conf, storages)
-            if name in storages and not is_shared(storages[name]) and storages[name].type != REPLICABLE:
+            if name in storages and not is_shared(storages[name]) and not is_local_zfs(storages[name]):
                 found[guest.vmid] = f"the VM's RAM would be saved on storage {name}, which does not support replication"
     return found

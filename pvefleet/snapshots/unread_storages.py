@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.replicas.volumes import REPLICABLE
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
@@ -20,9 +19,10 @@ from pvefleet.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.storages import volumes_of
+from pvefleet.guests.volume_snapshots import storage_listings
 from pvefleet.guests.volume_users import disk_name
-from pvefleet.snapshots.volume_snapshots import storage_listings
 from pvefleet.storage.operations import has_listed_snapshots, may_have_snapshots
+from pvefleet.storage.types import is_local_zfs
 
 
 def unread_storage_findings(
@@ -64,7 +64,7 @@ def unread_zfs_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
     return tuple(
         storage.id
         for storage in (replication_view(facts).storages or {}).values()
-        if storage.type == REPLICABLE
+        if is_local_zfs(storage)
         and not storage.disabled
         and (not storage.nodes or node.pve_name in storage.nodes)
         and _why_unread(facts, name, storage.id, "")
@@ -87,7 +87,7 @@ def _why_unread(facts: ClusterFacts, node: str, storage_id: str, volume: str) ->
     storage = (replication_view(facts).storages or {}).get(storage_id)
     if storage is not None and not may_have_snapshots(storage):
         return ""
-    if storage is not None and storage.type == REPLICABLE:
+    if storage is not None and is_local_zfs(storage):
         pool, root = pools_by_node(facts).get(node), storage.get("pool")
         if pool is None:
             # An offline copy has no ZFS facts. The report says that no disks were read, which is not a storage fault.

@@ -17,16 +17,16 @@ from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import volumes_of
-from pvefleet.guests.volume_users import disk_name, search_command, users_of
-from pvefleet.snapshots.orphan_proof import IN_VOLUME_CHAIN, Candidate, missing_on_disk
-from pvefleet.snapshots.report import Orphan, OrphanKind
-from pvefleet.snapshots.volume_snapshots import (
+from pvefleet.guests.volume_snapshots import (
     DiskSnapshot,
     listed_places,
     listed_snapshots,
     ram_states,
     storage_listings,
 )
+from pvefleet.guests.volume_users import disk_name, search_command, users_of
+from pvefleet.snapshots.orphan_proof import IN_VOLUME_CHAIN, Candidate, missing_on_disk
+from pvefleet.snapshots.report import Orphan, OrphanKind
 from pvefleet.storage.naming import Place, snapshot_places
 from pvefleet.storage.types import Backend, directory_of, is_shared, type_named, uses_volume_chain
 

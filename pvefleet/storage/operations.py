@@ -107,3 +107,8 @@ def allocates_thinly(storage: Storage, guest_type: str) -> bool:
         case Backend.LVM:
             return False
     return storage.get("preallocation") not in ("falloc", "full")
+
+
+def is_preallocated(storage: Storage) -> bool:
+    """Return whether every volume owns all of its space, so that a full storage stops no running guest."""
+    return backend_of(storage) is Backend.LVM and not uses_volume_chain(storage)

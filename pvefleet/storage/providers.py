@@ -9,6 +9,7 @@ from ipaddress import ip_address
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
+from pvefleet.storage.types import is_local_zfs
 
 _ADDRESS_KEY = re.compile(r"(?:net|ipconfig)[0-9]+")
 _STATIC_ADDRESS = re.compile(r"(?:^|,)ip6?=([0-9a-fA-F:.]+)/")
@@ -126,7 +127,7 @@ def _parent_storage(storage: Storage, storages: Iterable[Storage]) -> Storage | 
 
 
 def _directory(storage: Storage) -> str:
-    if storage.type == "zfspool":
+    if is_local_zfs(storage):
         return (storage.get("mountpoint") or f"/{storage.get('pool')}").rstrip("/")
     return (storage.get("path") or "").rstrip("/")
 

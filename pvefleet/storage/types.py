@@ -146,3 +146,13 @@ def local_location(storage: Storage) -> str:
 def thin_pool_of(storage: Storage) -> str:
     """Return the LVM thin pool of a storage, such as ``pve/data``; empty for a storage of another type."""
     return f"{storage.get('vgname')}/{storage.get('thinpool')}" if backend_of(storage) is Backend.LVM_THIN else ""
+
+
+def is_local_zfs(storage: Storage) -> bool:
+    """Return whether the storage is a ZFS pool of the node. Only such a storage supports replication."""
+    return backend_of(storage) is Backend.ZFS
+
+
+def uses_kernel_initiator(storage: Storage) -> bool:
+    """Return whether the node's own iSCSI sessions carry the storage's I/O. For other iSCSI types, QEMU connects."""
+    return storage.type == "iscsi"

@@ -470,6 +470,10 @@ def snapshot_gets_keep_line(state: State, vmid: int, snapshot: str) -> None:
     confs[place] = confs[place].replace(f"[{snapshot}]\n", f"[{snapshot}]\n#keep\n")
 
 
+def snapshot_is_left_incomplete(state: State, vmid: int, snapshot: str) -> None:
+    state.world.shared.confs[_place(state, vmid)] += f"\n[{snapshot}]\nsnapstate: prepare\n"
+
+
 def snapshot_is_held(state: State, node: str, vmid: int, snapshot: str, *, tag: str = "offsite") -> None:
     full_name = f"{DATA}/vm-{vmid}-disk-0@{snapshot}"
     _answer(

@@ -155,6 +155,29 @@ def test_the_snapshot_plan_reports_a_name_that_exists_on_disk_but_not_in_the_con
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("storage", "kind", "disk", "leftover"),
+    [
+        ("local-lvm", "lvmthin", "vm-100-disk-0", f"snap_vm-100-disk-0_{NAME}"),
+        ("ceph", "rbd", "vm-100-disk-0", f"vm-100-disk-0@{NAME}"),
+        ("tree", "btrfs", "100/vm-100-disk-0.raw", f"100/vm-100-disk-0@{NAME}"),
+        ("files", "dir", "100/vm-100-disk-0.qcow2", f"100/vm-100-disk-0.qcow2:{NAME}"),
+    ],
+)
+def test_a_name_that_exists_only_on_disk_is_also_found_on_other_storages(
+    tmp_path: Path, storage: str, kind: str, disk: str, leftover: str
+) -> None:
+    cluster = make_storage_world()
+    cluster.vm(100, "pve01", f"scsi0: {storage}:{disk},size=4G\n")
+    cluster.storage_contents["pve01"] = {(storage, kind): (disk.removesuffix(".raw"), leftover)}
+    process = Stage(tmp_path / "stage", cluster).process("one")
+
+    why = f"snapshot {NAME} exists on {storage}:{disk}, but not in the guest's configuration"
+    assert plan_snapshot_creation(process, "100").report.refusals == (f"create/100: {why}",)
+    assert plan_snapshot_creation(process, "100", name="other").report.refusals == ()
+
+
+@pytest.mark.slow
 def test_a_shared_storage_has_one_snapshot_concurrency_limit_for_all_nodes(tmp_path: Path) -> None:
     cluster = make_storage_world()
     for number in range(9):

@@ -12,8 +12,8 @@ import pytest
 
 from parsers import storage_cfg
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.replicas.volumes import REPLICABLE
 from pvefleet.storage import naming, operations, types
+from pvefleet.storage.types import is_local_zfs
 
 VERDICTS = Path(__file__).parents[1] / "fixtures" / "verdicts" / "storage" / "pve-9.jsonl"
 
@@ -39,7 +39,7 @@ def test_the_model_knows_the_sharing_directory_and_replication_of_every_type() -
         assert types.backend_of(storage) is not types.Backend.UNKNOWN, row
         assert (types.is_shared(storage), types.is_local(storage)) == (row["shared"], not row["shared"]), row
         assert types.directory_of(storage) == (row["path"] or ""), row
-        assert (storage.type == REPLICABLE) == row["replicable"], row
+        assert (is_local_zfs(storage)) == row["replicable"], row
 
 
 def test_a_zfs_volume_is_thin_only_on_a_sparse_storage() -> None:

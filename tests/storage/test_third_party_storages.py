@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.facts.storage.plugin_sharing import PRINT_SHARING, read_sharing, without_sharing
@@ -18,6 +19,7 @@ from pvefleet.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import make_empty_world
 from tests.support.failover_world import failover_facts, make_failover_world
 from tests.support.in_memory.world import World
+from tests.support.pasting import run_pasted_command
 
 CONF = "memory: 512\nonboot: 1\nscsi0: array:vm-100-disk-0,size=4G\n"
 STATUS = "Name Type Status Total Used Available %\narray vendor active 9999999999 1 9999999998 1%\n"
@@ -99,3 +101,32 @@ def test_only_a_node_with_plugins_is_asked_which_storages_are_shared(has_plugins
 
     assert read_sharing(output) == ({"array": True, "disk": False, "local": False} if has_plugins else {})
     assert without_sharing(output + STATUS) == STATUS
+
+
+def codes_of(world: World, arguments: str) -> set[str]:
+    return {finding.code for finding in run_pasted_command(world, f"{PROGRAM} {arguments}").findings}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "if_local"), [("ha.add 100", "HAV-W-0034"), ("replication.create 100 pve03", "REP-E-0024")]
+)
+@pytest.mark.parametrize("answer", ["", "@shared array 0\n", "@shared array 1\n"])
+def test_a_plan_without_pvesm_status_asks_proxmox_or_states_a_doubt(command: str, if_local: str, answer: str) -> None:
+    world = with_plugin(make_empty_world())
+    world.override("plugin-sharing", (0 if answer else 1, answer, ""))
+
+    codes = codes_of(world, command)
+
+    assert ("STO-W-0010" in codes, if_local in codes) == (not answer, answer.endswith("0\n"))
+
+
+@pytest.mark.slow
+def test_a_quick_report_notes_the_unknown_sharing_and_the_full_check_resolves_it() -> None:
+    world = with_plugin(make_empty_world(), answer="@shared array 1\n")
+    assert "STO-I-0009" not in codes_of(world, "ha.status")
+
+    world.add("vm:100", "pve02")
+
+    assert "STO-I-0009" in codes_of(world, "ha.status")
+    assert "STO-I-0009" not in codes_of(world, "cluster.check")

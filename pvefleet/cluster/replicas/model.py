@@ -18,6 +18,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replication import HeldSnapshot, JobsFile, NodeZone
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.storage.types import with_reported_sharing
 
 DEFAULT_SCHEDULE = "*/15"
@@ -210,9 +211,11 @@ def _configs(ordered: tuple[NodeFacts, ...]) -> Mapping[int, GuestConf]:
 
 
 def storages_by_id(facts: ClusterFacts, storages: Iterable[Storage]) -> Mapping[str, Storage]:
-    """Return *storages* by ID. If the facts hold ROOM, they also show whether a third-party storage is shared."""
+    """Return *storages* by ID. ROOM or PLUGIN_SHARING also shows whether a third-party storage is shared."""
     rooms = filter(None, (node.get(ROOM) for node in facts.responding_nodes))
-    sharing = next((room.sharing for room in rooms if room.sharing), {})
+    asked = filter(None, (node.get(PLUGIN_SHARING) for node in facts.responding_nodes))
+    answers = (*(room.sharing for room in rooms), *(seen.value for seen in asked))
+    sharing: Mapping[str, bool] = next(filter(None, answers), {})
     return {storage.id: with_reported_sharing(storage, sharing) for storage in storages}
 
 

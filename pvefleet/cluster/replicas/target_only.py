@@ -19,11 +19,12 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import ReplicationView, replication_view
 from pvefleet.cluster.replicas.unavailable_pools import UnavailablePool, unavailable_pool
-from pvefleet.cluster.replicas.volumes import REPLICABLE, dataset_of, replicated_volumes
+from pvefleet.cluster.replicas.volumes import dataset_of, replicated_volumes
 from pvefleet.core.formatting import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replica_files import REPLICA_FILES, FileScan
 from pvefleet.facts.storage.zfs import ZFS, Dataset, VolumeSnapshot
+from pvefleet.storage.types import is_local_zfs
 
 _GUEST_DISK = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-(?!state-|cloudinit$)[^/]*$")
 _INTERNAL = "__replicate_"
@@ -151,7 +152,7 @@ def unavailable_for_guest(
     roots = (
         storage.get("pool") or ""
         for storage in view.storages.values()
-        if storage.id in used and storage.type == REPLICABLE and (not storage.nodes or pve_name in storage.nodes)
+        if storage.id in used and is_local_zfs(storage) and (not storage.nodes or pve_name in storage.nodes)
     )
     return unavailable_pool(node, roots, pool.datasets, pool.states)
 
@@ -250,7 +251,7 @@ def _stale_volumes(
 
 def other_disks(view: ReplicationView, vmid: int, volumes: Mapping[str, str], pool: Pool) -> Mapping[str, str]:
     """Map the guest's disks in *pool* that are not among its replicated *volumes* from dataset to volume name."""
-    storages = [storage for storage in (view.storages or {}).values() if storage.type == REPLICABLE]
+    storages = [storage for storage in (view.storages or {}).values() if is_local_zfs(storage)]
     found = {}
     for dataset in sorted(set(pool.guest_disks.get(vmid, ())).difference(volumes.values())):
         root, _, name = dataset.rpartition("/")

@@ -9,13 +9,11 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
-from pvefleet.storage.types import is_local
-from pvefleet.storage.types import is_shared as is_shared
+from pvefleet.storage.types import is_local, is_local_zfs
 
 _VOLUME_KEY = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs)")
 _CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit(?:\.[a-z0-9]+)?$")
 _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
-REPLICABLE = "zfspool"
 _IMPLICIT = "local"
 """The storage that exists even if storage.cfg does not list it."""
 _PENDING = "the pending changes"
@@ -169,6 +167,6 @@ def _replicated(key: str, value: str, storages: Mapping[str, Storage]) -> Volume
     if storage is not None and not is_local(storage):
         return None
     left_out = options.get("replicate", "1").lower() in FALSE_VALUES
-    replicable = storage is not None and storage.type == REPLICABLE
+    replicable = storage is not None and is_local_zfs(storage)
     missing = "" if storage is not None or name.startswith("/") or place == _IMPLICIT else place
     return Volume(key, name, replicable, left_out, options.get("size", ""), missing)

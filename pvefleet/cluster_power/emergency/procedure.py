@@ -100,7 +100,7 @@ class EmergencyShutdown(Procedure[Premise]):
     """
 
     name: ClassVar[str] = PROCEDURE
-    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX}) | PROVIDER_READS
+    reads: ClassVar[frozenset[Section]] = PROVIDER_READS | {GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX}
     traits = Traits(members_only=True, next_task="cluster.start")
 
     nodes: tuple[str, ...] = ()

@@ -14,7 +14,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.usage import ROOT_DISK, STATISTICS, Usage
 from pvefleet.facts.storage.mounts import MOUNTS, mount_of
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
-from pvefleet.guests.storages import uses_volume_chain
+from pvefleet.storage.operations import is_preallocated
 
 FULL_SHARE = 0.95
 """The used share from which a disk or storage counts as full. The runbook disk-full uses the same limit."""
@@ -57,7 +57,7 @@ def _preallocated_storages(facts: ClusterFacts, node: NodeFacts) -> set[str]:
     if node.room and node.room.storages.value is not None:
         return set()
     storages = node_storages(facts, node)
-    return {storage.id for storage in storages if storage.type == "lvm" and not uses_volume_chain(storage)}
+    return {storage.id for storage in storages if is_preallocated(storage)}
 
 
 def _root_problems(node: NodeFacts) -> Iterator[str]:

@@ -21,7 +21,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.facts.storage.mounts import MOUNTS, Mount, is_below, mount_of
 from pvefleet.guests.storages import storages_of
-from pvefleet.storage.types import directory_of, type_of
+from pvefleet.storage.types import directory_of, is_local_zfs, type_of
 
 SECTIONS = (REPLICATION, GUEST_CONFIGS, MOUNTS, BLOCK_DEVICES)
 """Declare these as ``optional`` in a check. Only :func:`on_block_device` uses BLOCK_DEVICES."""
@@ -71,7 +71,7 @@ def on_pool(facts: ClusterFacts, node: NodeFacts, pool: str) -> AtRisk:
     names = [
         storage.id
         for storage in node_storages(facts, node)
-        if storage.type == "zfspool" and is_below(storage.get("pool") or "", pool)
+        if is_local_zfs(storage) and is_below(storage.get("pool") or "", pool)
     ]
     in_pool = _on_mounts(facts, node, lambda mount: mount.type == "zfs" and is_below(mount.device, pool))
     return in_pool | _guests(facts, node, names, lambda path: is_below(path, f"/dev/zvol/{pool}"))

@@ -117,7 +117,7 @@ def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
     if _hung_mounts(node):
         return False
     storages, mounted = _remote_storages(facts, node), {mount.directory for mount in mounts.value}
-    if any(storage.type != "pbs" and directory_of(storage) not in mounted for storage in storages):
+    if any(type_of(storage).is_mounted and directory_of(storage) not in mounted for storage in storages):
         return True
     is_silent = seen.value.silent_seconds >= _MISSED_UPDATES_SECONDS
     return is_silent or any(storage.id not in seen.value.storages for storage in storages)

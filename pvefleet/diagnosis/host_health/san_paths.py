@@ -13,6 +13,7 @@ from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.storage.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES, IscsiSession, MultipathDevice
 from pvefleet.findings.disks import ALL_PATHS_LOST, ISCSI_SESSION_DOWN, PATH_LOST
+from pvefleet.storage.types import uses_kernel_initiator
 
 
 def path_findings(facts: ClusterFacts) -> Iterator[Finding]:
@@ -60,7 +61,7 @@ def _at_risk(facts: ClusterFacts, node: NodeFacts, devices: Iterable[str], sessi
     direct = [
         storage.id
         for storage in guests_at_risk.node_storages(facts, node)
-        if storage.type == "iscsi" and storage.get("target") in targets
+        if uses_kernel_initiator(storage) and storage.get("target") in targets
     ]
     on_devices = (guests_at_risk.on_block_device(facts, node, device) for device in devices)
     return reduce(or_, on_devices, guests_at_risk.on_storage(facts, node, *direct))

@@ -1,7 +1,7 @@
 """Which storages Proxmox VE treats as shared. A third-party plugin can declare that in its code, without an option.
 
-The answer precedes the table of ``pvesm status`` in the same source, so it is read only by polls that start Perl
-anyway, and only on a node that has third-party plugins. Without an answer, the sharing remains unknown.
+The answer precedes the table of ``pvesm status`` in the same source, or is a section of its own. Perl starts for it
+only on a node that has third-party plugins. Without an answer, the sharing remains unknown.
 """
 
 from __future__ import annotations
@@ -9,6 +9,10 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping
+
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.sources import Answers, Source
 
 _PLUGINS = "/usr/share/perl5/PVE/Storage/Custom"
 _PROGRAM = r"""
@@ -32,3 +36,13 @@ def read_sharing(text: str) -> Mapping[str, bool]:
 def without_sharing(text: str) -> str:
     """Return *text* without the output of :data:`PRINT_SHARING`."""
     return _LINE.sub("", text)
+
+
+def parse_plugin_sharing(answers: Answers) -> Seen[Mapping[str, bool]]:
+    """Return whether each storage is shared; empty if the node has no third-party plugin or Perl did not answer."""
+    return answers.read(_SOURCE.name, "the storage plugins", read_sharing, exits=(0, 1))
+
+
+_SOURCE = Source("plugin-sharing", PRINT_SHARING, 5, needs_pmxcfs=True)
+PLUGIN_SHARING = ParsedSection("plugin-sharing", (_SOURCE,), parse_plugin_sharing, notes_only=True)
+"""The answer alone, for a plan that does not need ``pvesm status``."""

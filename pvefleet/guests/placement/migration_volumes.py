@@ -14,7 +14,7 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.replicas.volumes import FALSE_VALUES, REPLICABLE, dataset_of, split_properties
+from pvefleet.cluster.replicas.volumes import FALSE_VALUES, dataset_of, split_properties
 from pvefleet.core.advice import Fix, manual_step, native_step
 from pvefleet.core.program import PROGRAM
 from pvefleet.guests.placement.fit import Doubt, Need, Obstacle
@@ -23,7 +23,7 @@ from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.placement.target_node import TargetNode
 from pvefleet.guests.replicas.state import bytes_of
 from pvefleet.storage.operations import can_export, can_migrate_from, migration_keeps_snapshots, why_not_importable
-from pvefleet.storage.types import is_local
+from pvefleet.storage.types import is_local, is_local_zfs
 
 _DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")
 _BASE = re.compile(r":(?:[0-9]+/)?((?:base|basevol)-[0-9]+-[^/]+)/")
@@ -130,8 +130,8 @@ def copied_volumes(guest: MigratingGuest, storages: Mapping[str, Storage]) -> It
         storage = storages.get(storage_id)
         if storage is None or not is_local(storage) or own_name.startswith("iso/") or _NEW_VOLUME.fullmatch(own_name):
             continue
-        is_replicated = storage.type == REPLICABLE and bool(guest.job) and volume.replicated and not volume.is_cdrom
-        is_sent = is_replicated or (storage.type == REPLICABLE and not _is_mirrored(guest, volume))
+        is_replicated = is_local_zfs(storage) and bool(guest.job) and volume.replicated and not volume.is_cdrom
+        is_sent = is_replicated or (is_local_zfs(storage) and not _is_mirrored(guest, volume))
         size = bytes_of(volume.size) or (0 if volume.is_cdrom else None)
         target = storages.get(guest.storage_map.target_of(storage_id, storages), storage)
         yield CopiedVolume((storage, target), size, dataset_of(volume.name, storages) if is_sent else "", is_replicated)
@@ -148,7 +148,7 @@ def fully_copied_disks(conf: GuestConf, storages: Mapping[str, Storage]) -> Iter
     for key, value in conf.options:
         first, properties = split_properties(value)
         storage = storages.get(first.partition(":")[0])
-        if not _is_drive(key) or storage is None or not is_local(storage) or storage.type == REPLICABLE:
+        if not _is_drive(key) or storage is None or not is_local(storage) or is_local_zfs(storage):
             continue
         if properties.get("media") != "cdrom":
             yield storage.id, bytes_of(properties.get("size", "")) or 0
@@ -272,16 +272,16 @@ def _local_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage) ->
         return f"disk {key} belongs to guest {owner[1]}"
     if guest.clones:
         return f"the template has linked clones on local storage: {', '.join(map(str, guest.clones))}"
-    return _replication_obstacle(guest, volume, storage.id) if kind != REPLICABLE else ""
+    return _replication_obstacle(guest, volume, storage.id) if not is_local_zfs(storage) else ""
 
 
 def _snapshot_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
     """Return why a volume's snapshots or its qcow2 format block the migration, or an empty string."""
-    key, kind = volume.key, storage.type
-    copied_in_full = not (guest.job and volume.replicated and kind == REPLICABLE)
+    key = volume.key
+    copied_in_full = not (guest.job and volume.replicated and is_local_zfs(storage))
     if volume.snapshots and guest.type == "qemu" and guest.running and copied_in_full:
         alternative = (
-            f", or replicate it: {PROGRAM} replication.create {guest.vmid} {target}" if kind == REPLICABLE else ""
+            f", or replicate it: {PROGRAM} replication.create {guest.vmid} {target}" if is_local_zfs(storage) else ""
         )
         return f"local disk {key} has snapshots, which blocks live migration; shut down the VM first{alternative}"
     if volume.snapshots and not migration_keeps_snapshots(storage, volume.name, guest.type):

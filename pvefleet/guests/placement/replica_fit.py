@@ -40,11 +40,13 @@ from pvefleet.findings.jobs import (
     TARGET_HAS_OTHER_VOLUME,
     TARGET_WITHOUT_STORAGE,
 )
+from pvefleet.findings.storage import SHARING_UNKNOWN
 from pvefleet.guests.placement.replica_space import capacity_findings
 from pvefleet.guests.replicas import last_copy
 from pvefleet.guests.replicas.coverage import config_command, volume_findings
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.steps.pending_imports import blocking_import_findings
+from pvefleet.guests.unknown_sharing import unknown_sharing_findings
 
 REPLICA_READS = frozenset({REPLICATION, GUEST_CONFIGS, ZFS, REPLICA_FILES})
 """The sections needed to determine whether a run or a removal would destroy data on the target."""
@@ -215,6 +217,7 @@ class _ReplicaChecker:
             return
         volumes_of_guest = replicated_volumes(copy.guest, conf, storages)
         yield from volume_findings(self._view, copy.guest, [copy.job], volumes_of_guest)
+        yield from unknown_sharing_findings(self._view, (copy.guest,), SHARING_UNKNOWN)
         volumes = replicated_datasets(copy.guest, conf, storages)
         if not volumes:
             message = f"guest {copy.guest} has no volume on local ZFS to replicate"

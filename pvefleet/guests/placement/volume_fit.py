@@ -31,6 +31,7 @@ from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.storage_fit import node_storages
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
+from pvefleet.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
 from pvefleet.storage.naming import copied_name
 from pvefleet.storage.types import Backend, backend_of, is_local
@@ -81,19 +82,26 @@ def misplaced_disks(facts: ClusterFacts, guest: Guest) -> Obstacle | None:
 
 
 def leftover_snapshots(facts: ClusterFacts, guest: Guest, name: str, disks: Mapping[str, str]) -> Iterator[Obstacle]:
-    """Yield the *disks* that still have the temporary snapshot *name* of a killed task. ZFS disks need ZFS."""
+    """Yield the *disks* that still have the temporary snapshot *name* of a killed task.
+
+    ZFS disks need ZFS, LVM-thin needs LOCAL_VOLUMES, and the other storages need VOLUMES.
+    """
     storages, pool = replication_view(facts).storages or {}, pool_of(facts, guest.node)
     for key, volume in disks.items() if name not in expected_snapshots(guest) else ():
         storage, _, disk = volume.partition(":")
-        kind = storages[storage].type if storage in storages else ""
-        if kind == "zfspool" and pool:
+        backend = backend_of(storages[storage]) if storage in storages else None
+        if backend is Backend.ZFS and pool:
             dataset = dataset_of(volume, storages)
             exists = any(snapshot.name == name for snapshot in pool.snapshots.get(dataset, ()))
             argv = ("zfs", "destroy", f"{dataset}@{name}")
-        elif kind == "lvmthin":
+        elif backend is Backend.LVM_THIN:
             exists = bool(_has_volume(facts, guest.node, f"{storage}:snap_{disk}_{name}"))
             argv = ("lvremove", "-y", f"{storages[storage].get('vgname')}/snap_{disk}_{name}")
         else:
+            if is_snapshot_listed(facts, guest.node, volume, name):
+                text = "Show the command that removes the snapshot"
+                show = pvefleet_step(text, f"{PROGRAM} snapshot.orphans --guests {guest.vmid}")
+                yield Obstacle(f"an interrupted task has left the snapshot {name} of {key}", fix=(show,))
             continue
         if exists:
             proof = snapshot_is_unreferenced(facts, node=guest.node, volume=volume, name=name)

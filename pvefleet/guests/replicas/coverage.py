@@ -16,7 +16,6 @@ from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.replicas.model import ReplicationView
 from pvefleet.cluster.replicas.volumes import (
     FALSE_VALUES,
-    REPLICABLE,
     Volume,
     local_disks,
     replicated_volumes,
@@ -30,6 +29,9 @@ from pvefleet.findings.replication import (
     VOLUME_EXCLUDED,
     VOLUME_NOT_REPLICABLE,
 )
+from pvefleet.findings.storage import SHARING_NOT_CHECKED
+from pvefleet.guests.unknown_sharing import unknown_sharing_findings
+from pvefleet.storage.types import is_local_zfs
 
 
 def coverage_findings(
@@ -49,6 +51,8 @@ def coverage_findings(
         yield from volume_findings(view, vmid, [job.id for job in jobs[vmid]], volumes.get(vmid, ()))
     if jobs:
         yield from _unreplicated_findings(view, frozenset(jobs), volumes, subject)
+    in_ha = [resource.vmid for resource in (ha.resources or {}).values()] if ha else []
+    yield from unknown_sharing_findings(view, (*jobs, *in_ha), SHARING_NOT_CHECKED)
     if ha is not None:
         yield from ha_replica_findings(view, (ha.resources or {}).values(), allowed_nodes)
 
@@ -100,9 +104,7 @@ def _move_command(view: ReplicationView, vmid: int, volume: Volume) -> tuple[str
     pools = (
         storage.id
         for storage in (view.storages or {}).values()
-        if storage.type == REPLICABLE
-        and not storage.disabled
-        and (not storage.nodes or view.node_of(vmid) in storage.nodes)
+        if is_local_zfs(storage) and not storage.disabled and (not storage.nodes or view.node_of(vmid) in storage.nodes)
     )
     pool, in_use = next(pools, ""), volume.key.isalnum() and not volume.key.startswith("unused")
     if not pool or volume.missing_storage or not in_use:

@@ -128,6 +128,17 @@ def lacks_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> V
     return unmet(f"{TYPE_LABELS[guest.type]} {vmid} still has snapshot {name}") if exists else MET
 
 
+def has_no_incomplete_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Verdict:
+    """Check that no interrupted task has left a snapshot *name*, whose name Proxmox VE does not use again."""
+    guest = marked_guest(facts, node=node, vmid=vmid)
+    if guest is None or guest.conf is None:
+        return unmet(f"the configuration of guest {vmid} could not be read on {node}")
+    if not _snapstate(guest, name):
+        return MET
+    why = f"{TYPE_LABELS[guest.type]} {vmid} has an incomplete snapshot named {name}, which must be deleted first"
+    return unmet(why) if lock_holding_tasks(facts, guest) else failed_permanently(why)
+
+
 def is_unlocked(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
     """Check that the guest is known to have no lock."""
     guest = marked_guest(facts, node=node, vmid=vmid)

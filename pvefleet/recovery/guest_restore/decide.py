@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.replicas.volumes import REPLICABLE, is_shared
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
@@ -31,6 +30,7 @@ from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, Start
 from pvefleet.recovery.guest_restore.placement import Placement, Placer, needs_after_restore, target_storage
 from pvefleet.recovery.guest_restore.premise import OldConfig, RestoredGuest
 from pvefleet.recovery.guest_restore.vmid_rules import refused_vmid_finding
+from pvefleet.storage.types import is_local_zfs, is_shared
 
 _RUNNING_STATES = ("started", "enabled")
 _LACKING = {
@@ -85,7 +85,7 @@ def decide_restore(
 
 
 def _parent_dataset(storage: Storage) -> str:
-    return (storage.get("pool") or "") if storage.type == REPLICABLE else ""
+    return (storage.get("pool") or "") if is_local_zfs(storage) else ""
 
 
 def restore_row(guest: RestoredGuest, backup: ChosenBackup) -> GuestMove:
@@ -303,7 +303,7 @@ class _Planner:
         pve_name = next((node.pve_name for node in self._facts.nodes if node.name == existing.node), existing.node)
         old = OldConfig(existing.node, pve_name, existing.type, existing.owner_down)
         used = storages_of(existing.conf) if existing.conf else frozenset[str]()
-        others = sorted(name for name in used if name in self.storages and self.storages[name].type != REPLICABLE)
+        others = sorted(name for name in used if name in self.storages and not is_local_zfs(self.storages[name]))
         return replace(guest, old=old, other_storages=tuple(others))
 
     def _with_hold(self, guest: RestoredGuest, backup: ChosenBackup) -> RestoredGuest:

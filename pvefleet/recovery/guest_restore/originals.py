@@ -17,7 +17,6 @@ from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.target_only import pool_of, unavailable_for_guest
 from pvefleet.cluster.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.cluster.replicas.volumes import (
-    REPLICABLE,
     dataset_of,
     disk_volumes,
     first_volume,
@@ -49,6 +48,7 @@ from pvefleet.recovery.guest_restore import checks
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.premise import OldVolume
 from pvefleet.snapshots.external_tools import SENDERS, tool_of_snapshot
+from pvefleet.storage.types import is_local_zfs
 
 _VOLUME_NAME = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/,]+")
 _MAC = re.compile(r"=((?:[0-9a-f]{2}:){5}[0-9a-f]{2})")
@@ -85,7 +85,7 @@ _FAILOVER_FIX = (
 def zfs_volumes(facts: ClusterFacts) -> Mapping[int, list[tuple[str, str]]]:
     """Return the node and dataset of each guest volume on the cluster's ZFS storages, by the VMID in its name."""
     storages = replication_view(facts).storages or {}
-    parents = {storage.get("pool") for storage in storages.values() if storage.type == REPLICABLE}
+    parents = {storage.get("pool") for storage in storages.values() if is_local_zfs(storage)}
     found: dict[int, list[tuple[str, str]]] = defaultdict(list)
     for node in checks.cluster_nodes(facts):
         pool = pool_of(facts, node.name)
@@ -277,7 +277,7 @@ def surviving_disks_finding(facts: ClusterFacts, guest: Guest, storages: Mapping
 def _has_survived(facts: ClusterFacts, guest: Guest, volume: str, storages: Mapping[str, Storage]) -> bool | None:
     """Return whether a volume exists on the guest's node; None if that is unknown."""
     name, pool = volume.partition(":")[0], pool_of(facts, guest.node)
-    if name in storages and storages[name].type == REPLICABLE and pool is not None:
+    if name in storages and is_local_zfs(storages[name]) and pool is not None:
         return dataset_of(volume, storages) in pool.datasets
     visible = next((node[HELD_VOLUMES].value for node in facts.responding_nodes if node.name == guest.node), None)
     return volume in visible.by_storage[name] if visible and name in visible.by_storage else None

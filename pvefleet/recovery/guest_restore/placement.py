@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.replicas.volumes import is_shared
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
@@ -29,6 +28,7 @@ from pvefleet.guests.storages import storages_of
 from pvefleet.recovery.guest_restore.checks import writable_nodes
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.storage.operations import allocates_thinly
+from pvefleet.storage.types import is_shared
 
 _FALLBACK_STORAGE = "local"
 """Where Proxmox VE restores a disk that was a device of the host."""

@@ -17,7 +17,7 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.steps.gates import quorate_nodes
-from pvefleet.storage.types import type_of
+from pvefleet.storage.types import is_local_zfs, type_of
 
 HOLDER = "node.restore"
 READS = frozenset({HELD_GUESTS, HELD_VOLUMES, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, REPLICA_FILES})
@@ -56,7 +56,7 @@ def _volume_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, volume: str
         return f"storage {name} is not available on {node.name}"
     if volume not in visible.by_storage[name]:
         return f"{volume} does not exist on {node.name}{_mount_caveat(storages[name])}"
-    if storages[name].type != "zfspool":
+    if not is_local_zfs(storages[name]):
         return ""
     targets = [job.target for job in config.jobs.value.jobs if job.guest == vmid and job.target != node.pve_name]
     problem = _replica_problem(facts, node, dataset_of(volume, storages), targets, storages[name].nodes or ())

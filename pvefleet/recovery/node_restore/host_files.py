@@ -13,6 +13,7 @@ from fnmatch import fnmatchcase
 
 from parsers.storage_cfg import Storage
 from pvefleet.recovery.backup.contents import BackupFile, HostFiles
+from pvefleet.storage.types import is_local_zfs
 
 _SAFE = (
     "etc/resolv.conf",
@@ -124,5 +125,5 @@ def data_pools(host: HostFiles | None, storages: Sequence[Storage], pve_name: st
         pools = re.findall(r"(?m)^\s*pool: (\S+)", status.data.decode("latin-1"))
     else:
         own = (storage for storage in storages if not storage.disabled and pve_name in (storage.nodes or (pve_name,)))
-        pools = [(storage.get("pool") or "").partition("/")[0] for storage in own if storage.type == "zfspool"]
+        pools = [(storage.get("pool") or "").partition("/")[0] for storage in own if is_local_zfs(storage)]
     return tuple(pool for pool in dict.fromkeys(pools) if pool and pool not in _SYSTEM_POOLS)

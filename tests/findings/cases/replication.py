@@ -80,7 +80,13 @@ def recovered_from_pve03(world: World) -> None:
     world.job("102-0", "pve01", on="pve01", source="pve03")
 
 
+def add_third_party_disk(world: World) -> None:
+    world.storage_cfg += "\nvendor: array\n\tcontent images\n"
+    world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0,size=4G\nscsi1: array:vm-100-disk-0,size=4G\n")
+
+
 CASES = (
+    Case("STO-I-0009", replication_findings, with_replication_job, add_third_party_disk),
     Case(
         "REP-E-0001",
         replication_findings,

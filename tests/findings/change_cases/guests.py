@@ -94,7 +94,13 @@ def lose_disk(world: World) -> None:
     del world.pools.volumes["pve01"][f"{DATA}/vm-120-disk-0"]
 
 
+def add_third_party_guest(world: World) -> None:
+    world.storage_cfg += "\nvendor: array\n\tcontent images\n"
+    world.vm(100, "pve02", "memory: 512\nscsi0: array:vm-100-disk-0,size=4G\n", status="running")
+
+
 CASES = (
+    command_case("STO-W-0010", "ha.add 100", make_empty_world, add_third_party_guest),
     command_case(
         "GST-E-0041",
         "guest.start 110",

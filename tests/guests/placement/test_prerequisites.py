@@ -283,6 +283,18 @@ def test_a_backup_that_a_leftover_snapshot_blocks_is_led_to_the_snapshot(world, 
     assert finding.advice[0].command == "zfs destroy rpool/data/subvol-105-disk-0@vzdump"
 
 
+def test_a_backup_that_a_leftover_snapshot_on_rbd_blocks_is_led_to_its_removal(world, run) -> None:
+    world.ct(105, "pve03", "rootfs: ceph:vm-105-disk-0,size=4G\n", status="running")
+    world.storage_contents["pve03"] = {("ceph", "rbd"): ("vm-105-disk-0", "vm-105-disk-0@vzdump")}
+    world.backup_jobs["nightly"] = "all 1;storage pbs"
+    world.backup_task("pve03", 105, "snapshot create 'vzdump' error: File exists")
+
+    advised = only(run("cluster.check"), "BKP-W-0006").advice[0].command
+
+    (orphan,) = run(advised.partition(" ")[2]).orphans
+    assert orphan.command.endswith("snap rm vm-105-disk-0@vzdump")
+
+
 def test_what_if_names_every_obstacle_and_a_guest_that_no_failover_would_start(world, run) -> None:
     world.vm(103, "pve02", "hostpci0: 0000:01:00.0\nnet0: virtio,bridge=vmbr9\n", status="running")
     world["pve02"].vms[120] = "running"

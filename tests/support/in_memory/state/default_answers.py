@@ -22,9 +22,6 @@ class DefaultAnswers:
     def _uid(self, node: WorldNode) -> Answer:
         return 0, f"{node.uid}\n", ""
 
-    def _neighbors(self, node: WorldNode) -> Answer:
-        return 0, "[]\n", ""
-
     def _ha_tasks(self, node: WorldNode) -> Answer:
         return 0, "", ""
 

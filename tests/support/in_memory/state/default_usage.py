@@ -34,6 +34,12 @@ class DefaultUsage:
     def _block_devices(self, node: WorldNode) -> Answer:
         return 0, json.dumps({"blockdevices": []}), ""
 
+    def _neighbors(self, node: WorldNode) -> Answer:
+        return 0, "[]\n", ""
+
+    def _plugin_sharing(self, node: WorldNode) -> Answer:
+        return 0, "", ""
+
     def _root_disk(self, node: WorldNode) -> Answer:
         return root_disk()
 

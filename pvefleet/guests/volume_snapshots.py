@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.guests.volume_users import disk_name
-from pvefleet.storage.naming import Place, base_name, snapshot_pattern
+from pvefleet.storage.naming import Place, base_name, snapshot_pattern, snapshot_places
 from pvefleet.storage.types import Backend, type_named
 
 RAM_STATE_NAME = re.compile(r"vm-([0-9]+)-state-([^/@]+)")
@@ -48,6 +49,19 @@ def listed_places(listing: StorageVolumes) -> frozenset[Place]:
     """Return every volume and snapshot of a storage."""
     inside = ((base_name(path), name) for path, name in listing.internal_snapshots)
     return frozenset((*((base_name(path), "") for path in listing.names), *inside))
+
+
+def is_snapshot_listed(facts: ClusterFacts, node: str, volume: str, name: str) -> bool:
+    """Return whether *node* lists the snapshot *name* of the volume ID *volume*. False if VOLUMES was not read."""
+    storage, _, path = volume.partition(":")
+    listed = _places_by_storage(facts, node).get(storage)
+    return listed is not None and not listed[1].isdisjoint(snapshot_places(listed[0], path, name))
+
+
+@cached_per_facts
+def _places_by_storage(facts: ClusterFacts, node: str) -> Mapping[str, tuple[str, frozenset[Place]]]:
+    """Return the type and the contents of each listed storage."""
+    return {listing.storage: (listing.type, listed_places(listing)) for listing in storage_listings(facts, node)}
 
 
 def listed_snapshots(listing: StorageVolumes) -> Iterator[DiskSnapshot]:
