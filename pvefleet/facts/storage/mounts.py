@@ -72,11 +72,17 @@ def _mounts(text: str) -> tuple[Mount, ...]:
             status, error = int(match[2]), match[3]
             if _STAT_FAILED < status < _SIGNALED:
                 raise ParseError("mounts", f"cannot probe {mounts[match[1]].directory}", excerpt=error[:80])
-            is_fault = status == _STAT_FAILED and error not in _NOT_A_FAULT
+            is_fault = status == _STAT_FAILED and _is_fault(mounts[match[1]], error)
             mounts[match[1]] = replace(mounts[match[1]], hangs=status >= _SIGNALED, error=error if is_fault else "")
         else:
             raise ParseError("mounts", "expected a line of /proc/self/mountinfo", excerpt=line[:80])
     return tuple(mounts.values())
+
+
+def _is_fault(mount: Mount, error: str) -> bool:
+    # Without Kerberos, an NFS server denies the probe only if it no longer exports the share to this node.
+    is_export_revoked = error == "Permission denied" and mount.type.startswith("nfs") and "sec=sys" in mount.options
+    return is_export_revoked or error not in _NOT_A_FAULT
 
 
 def _unescape(text: str) -> str:
