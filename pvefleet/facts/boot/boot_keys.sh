@@ -4,7 +4,9 @@
 
 command -v zfs >/dev/null || exit 0
 all=$($EXCLUSIVE_ZFS list -H -o keystatus,name,keylocation) || { [ ! -e /dev/zfs ]; exit; }
-printf '%s\n' "$all" | while read -r status name location; do
+# A dataset's name may contain spaces.
+tab=$(printf '\t')
+printf '%s\n' "$all" | while IFS=$tab read -r status name location; do
   [ "$status" = available ] || continue
   case $location in
   prompt) echo "key prompt $name" ;;

@@ -130,6 +130,9 @@ def _dkms(text: str) -> tuple[DkmsModule, ...]:
     modules = []
     for line in text.splitlines():
         if match := _DKMS_LINE.match(line):
+            if match[3] == "broken":
+                # DKMS cannot build such a module for a new kernel, and no longer reports where it is installed.
+                raise ParseError("dkms status", f"the source of the module {match[1]} is missing", excerpt=line[:80])
             modules += [DkmsModule(match[1], match[2])] if match[2] and match[3] == "installed" else []
         elif line.strip() and not line.startswith("Deprecated feature"):
             raise ParseError("dkms status", "expected a module and its state", excerpt=line[:80])
