@@ -56,6 +56,7 @@ class Firewall:
     session: SshSession | None
 
 
+# The routes are filtered as text, because a router's table can be huge.
 # The text of comments stays on the node. Line numbers do not change.
 _READ = rf"""
 [ -s {CLUSTER_FILE} ] || exit 0
@@ -64,7 +65,9 @@ states=$(systemctl is-active pve-firewall proxmox-firewall)
 echo services $states
 echo session ${{SSH_CONNECTION-}}
 echo ports $(sed -n 's/^\s*port\s\+\([0-9]\+\).*/\1/Ip' /etc/ssh/sshd_config /etc/ssh/sshd_config.d/*.conf 2>/dev/null)
-echo routes $({{ ip -4 route; ip -6 route; }} | awk '$1 ~ "/" && NR <= 1000 {{print $1}}')
+routes=$({{ ip -4 route || echo failed; ip -6 route; }} |
+  awk '$0 == "failed" {{exit 1}} $1 ~ "/" && NR <= 1000 {{print $1}}') || exit
+echo routes $routes
 for file in {CLUSTER_FILE} {HOST_FILE}; do
   [ -s $file ] || continue
   printf '\n#file %s %s\n' $file "$(stat -c %Y $file)"

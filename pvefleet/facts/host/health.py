@@ -120,20 +120,23 @@ awk 'FILENAME ~ /known_hosts$/ {print "known", $2, $3; next} {print "own", $1, $
   /etc/ssh/ssh_host_*_key.pub /etc/pve/local/ssh_known_hosts
 """
 HOST_KEY_SOURCE = Source("host-key", _HOST_KEYS, 2, needs_pmxcfs=True, quick=True)
+_LINK_MESSAGES = """\
+{ journalctl -u corosync --since '1 hour ago' -o short-unix --no-pager || echo failed; } |
+  awk '$0 == "failed" { exit 1 } /host: [0-9]+ link: [0-9]+ is (down|up)|Retransmit List|Engine .* starting up/'
+"""
+_KEY_FILES = r"""
+settings=$(sshd -T -C user=root,host=localhost,addr=127.0.0.1) || exit
+printf '%s\n' "$settings" | sed -n 's/^authorizedkeysfile //p'
+"""
 SOURCES = (
     CONF_TEST,
     COROSYNC_VERSION,
     AUTHKEY,
     NAMES,
     Source("units", f"systemctl is-active {' '.join(UNITS)}; true", 4),
-    Source(
-        "corosync-log",
-        "journalctl -u corosync --since '1 hour ago' -o short-unix --no-pager"
-        " | grep -E 'host: [0-9]+ link: [0-9]+ is (down|up)|Retransmit List|Engine .* starting up'; true",
-        5,
-    ),
+    Source("corosync-log", _LINK_MESSAGES, 5),
     Source("knet", "corosync-cmapctl -m stats", 3),
-    Source("key-files", "sshd -T -C user=root,host=localhost,addr=127.0.0.1 | sed -n 's/^authorizedkeysfile //p'", 4),
+    Source("key-files", _KEY_FILES, 4),
     NTP,
     HOST_KEY_SOURCE,
 )

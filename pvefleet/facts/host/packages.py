@@ -56,8 +56,8 @@ for what in "lists {LISTS_READ}" "upgraded {UPGRADED}"; do
   [ ! -s "${{what#* }}" ] || echo "${{what%% *}} $(cat "${{what#* }}")"
 done
 for file in /var/lib/dpkg/updates/[0-9]*; do [ ! -e "$file" ] || {{ echo "half dpkg"; break; }}; done
-dpkg-query -W -f '${{db:Status-Status}} ${{Package}}\\n' |
-  sed '/^installed /d; /^not-installed /d; /^config-files /d; s/^[^ ]* /half /'
+states=$(dpkg-query -W -f '${{db:Status-Status}} ${{Package}}\\n') || exit
+printf '%s\\n' "$states" | sed '/^$/d; /^installed /d; /^not-installed /d; /^config-files /d; s/^[^ ]* /half /'
 [ ! -e {LISTS_READ} ] ||
   find /etc -path /etc/pve -prune -o \\( -name '*.dpkg-dist' -o -name '*.ucf-dist' \\) -cnewer {LISTS_READ} -print |
   sed 's/^/kept /; s/\\.[a-z]*-dist$//'

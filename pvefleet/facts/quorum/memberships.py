@@ -34,17 +34,20 @@ class Formation:
 
 _JOURNAL = "journalctl -q --no-pager -o short-unix"
 _MAX_LINES = 300
-SOURCES = (
-    # Always sort newest first: some releases of journalctl reverse the order if -g and -n are combined. A journal
-    # without a matching line begins after the last change, so the time of its first line is a bound too.
-    Source(
-        "memberships",
-        rf"{_JOURNAL} -u corosync -g 'starting up|new membership|Members\[' -r -n {_MAX_LINES} | grep . "
-        f"|| {_JOURNAL} | head -n 1",
-        # Allow for a long journal on a busy node: no other source shows since when a node has been offline.
-        10,
-    ),
-)
+# Always sort newest first: some releases of journalctl reverse the order if -g and -n are combined. A journal without
+# a matching line begins after the last change, so the time of its first line is a bound too. That does not hold if the
+# search has failed. With -g, exit status 1 without an error message means that nothing matched.
+_READ = rf"""
+output=$({_JOURNAL} -u corosync -g 'starting up|new membership|Members\[' -r -n {_MAX_LINES} 2>&1)
+case $?:$output in
+[01]:) {_JOURNAL} | head -n 1 ;;
+0:*) printf '%s\n' "$output" ;;
+*) printf '%s\n' "$output" >&2; exit 1 ;;
+esac
+"""
+# Allow for a long journal on a busy node: no other source shows since when a node has been offline.
+SOURCES = (Source("memberships", _READ, 10),)
+
 _LINE = re.compile(r"(\d+\.\d+) (.*)")
 _JOINED = re.compile(r"A new membership .* joined:((?: \d+)+)")
 _MEMBERS = re.compile(r"\[QUORUM\] Members\[\d+\]:((?: \d+)*)(\\?)")
