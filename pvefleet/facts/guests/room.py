@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
@@ -89,7 +91,8 @@ echo "cpus $(grep -c '^processor[[:space:]]*:' /proc/cpuinfo)"
 sed -n '/^flags[[:space:]]*:/ {s/^[^:]*:/flags/; p; q}' /proc/cpuinfo
 sed -n '/^model name[[:space:]]*:/ {s/^[^:]*: */model /; p; q}' /proc/cpuinfo
 for kind in bridge openvswitch; do
-  ip -o link show type "$kind" 2>/dev/null | sed -n 's/^[0-9]*: \([^:@]*\)[:@].*/bridge \1/p'
+  printf 'links '
+  ip -json -brief link show type "$kind" || exit
 done
 """
 
@@ -144,9 +147,20 @@ def _machinery(text: str) -> HostResources:
         free=min(numbers["memory"], numbers["available"] + cache),
         cpus=numbers["cpus"],
         flags=frozenset(flag for key, _, value in lines if key == "flags" for flag in value.split()),
-        bridges=frozenset(value for key, _, value in lines if key == "bridge"),
+        bridges=frozenset(name for key, _, value in lines for name in _bridges(key, value)),
         model=next((value for key, _, value in lines if key == "model"), ""),
     )
+
+
+def _bridges(key: str, value: str) -> list[str]:
+    """Return the bridges in one line. Recordings up to release 0.5.0 have a line ``bridge NAME`` for each."""
+    if key != "links":
+        return [value] if key == "bridge" else []
+    try:
+        # If the kernel does not know the type, ip prints an empty object for each interface.
+        return [str(link["ifname"]) for link in json.loads(value) if link]
+    except (ValueError, KeyError, TypeError):
+        raise ParseError("ip link", "expected a JSON list of interfaces", excerpt=value[:80]) from None
 
 
 def _mappings(text: str) -> tuple[DeviceMapping, ...]:
@@ -169,8 +183,14 @@ def _mappings(text: str) -> tuple[DeviceMapping, ...]:
     return tuple(found)
 
 
+def least_free(*directories: str) -> str:
+    """Return shell text that prints the free bytes of the fullest of those *directories* that exist, or fails."""
+    least = "NR == 2 || (NR > 2 && $4 < least) {least = $4} END {if (NR < 2) exit 1; print least}"
+    return f"df -P -B 1 {shlex.join(directories)} | awk {shlex.quote(least)}"
+
+
 def free_bytes(text: str) -> int:
-    """Parse the single number that ``awk`` extracts from the output of ``df``."""
+    """Parse the output of :func:`least_free`."""
     if not text.strip().isdecimal():
         raise ParseError("df", "expected a number of bytes", excerpt=text[:80])
     return int(text)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -23,7 +24,9 @@ networks() {{
   printf '%s\n' "$config" | sed -nE 's;^(migration|replication):.*network=([0-9a-fA-F:.]+/[0-9]+).*;\1 \2;p'
 }}
 """
-_NETWORKS = Source("transfer-networks", f"{_FUNCTIONS}networks && ip -o address show up", 3, needs_pmxcfs=True)
+# -oneline leaves out the properties of each link, which are long on a node with many guests.
+_ADDRESSES = "ip -json -oneline address show up"
+_NETWORKS = Source("transfer-networks", f"{_FUNCTIONS}networks && {_ADDRESSES}", 3, needs_pmxcfs=True)
 _LOGINS = Source("node-logins", shell_script(__package__, "node_logins.sh", _FUNCTIONS), 20, needs_pmxcfs=True)
 _TIMEOUT_STATUS = 124
 
@@ -66,9 +69,21 @@ class NodeLogin:
         return self.status == _TIMEOUT_STATUS or "timed out during banner exchange" in self.error
 
 
+def _read_addresses(text: str) -> list[str]:
+    document = re.search(r"^\[.*", text, re.MULTILINE)
+    if document is None:
+        # Recordings up to release 0.5.0 have the text format.
+        return re.findall(r"^[0-9]+: \S+ +inet6? ([^/ ]+)", text, re.MULTILINE)
+    try:
+        entries = [entry for link in json.loads(document[0]) for entry in link.get("addr_info", ())]
+        return [str(entry["local"]) for entry in entries if entry.get("family") in ("inet", "inet6")]
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise ParseError(_NETWORKS.name, "expected a JSON list of addresses", excerpt=document[0][:80]) from None
+
+
 def _read_networks(text: str) -> TransferNetworks:
     configured = dict(re.findall(rf"^({MIGRATION}|{REPLICATION}) (\S+)$", text, re.MULTILINE))
-    addresses = tuple(dict.fromkeys(re.findall(r"^[0-9]+: \S+ +inet6? ([^/ ]+)", text, re.MULTILINE)))
+    addresses = tuple(dict.fromkeys(_read_addresses(text)))
     try:
         for value in (*configured.values(), *addresses):
             ip_network(value, strict=False)

@@ -21,7 +21,7 @@ from parsers.corosync_conf import CorosyncConf
 from parsers.corosync_qdevice_tool import QdeviceStatus
 from parsers.corosync_quorumtool import QuorumStatus
 from parsers.errors import ParseError
-from pvefleet.facts.guests.room import free_bytes
+from pvefleet.facts.guests.room import free_bytes, least_free
 from pvefleet.facts.host import health
 from pvefleet.facts.host.health import ConfigTest
 from pvefleet.facts.observation import Seen
@@ -78,10 +78,7 @@ while read -r key rest; do
 done </etc/corosync/corosync.conf
 return {_NO_DEVICE}
 """
-_FREE_DISK = """
-df -P -B 1 /var/lib/corosync /var/lib/pve-cluster /etc/corosync |
-  awk 'NR == 2 || (NR > 2 && $4 < least) {least = $4} END {print least}'
-"""
+_FREE_DISK = least_free("/var/lib/corosync", "/var/lib/pve-cluster", "/etc/corosync")
 
 QUORUM_SOURCES = (
     # -i avoids node names, which cost one request per node and nodelist line: half of the time with 16 nodes.
@@ -102,7 +99,7 @@ START_SOURCES = (
     health.CONF_TEST,
     health.AUTHKEY,
     Source("corosync-room", _FREE_DISK, 2, quick=True),
-    Source("corosync-shared", "df -P -B 1 /dev/shm | awk 'NR == 2 {print $4}'", 2, quick=True),
+    Source("corosync-shared", least_free("/dev/shm"), 2, quick=True),
 )
 
 _NO_FILE = ("No such file or directory",)

@@ -14,7 +14,7 @@ from parsers.storage_cfg import Storage
 from parsers.task_index import Task
 from pvefleet.facts.guests import configs as guest_configs
 from pvefleet.facts.guests import replication
-from pvefleet.facts.guests.room import free_bytes
+from pvefleet.facts.guests.room import free_bytes, least_free
 from pvefleet.facts.host import health, network
 from pvefleet.facts.host.health import ResolvedName
 from pvefleet.facts.observation import Seen
@@ -131,7 +131,7 @@ SOURCES = (
     Source("cluster-files", _CLUSTER_FILES, 2, needs_pmxcfs=True, quick=True),
     replication.STORAGES_SOURCE,
     Source("api-fingerprint", _CERTIFICATE, 3, needs_pmxcfs=True, quick=True),
-    Source("free", "df -P -B 1 /var/lib/pve-cluster | awk 'NR == 2 {print $4}'", 2, quick=True),
+    Source("free", least_free("/var/lib/pve-cluster"), 2, quick=True),
     guest_configs.TASKS_SOURCE,
     health.HOST_KEY_SOURCE,
 )

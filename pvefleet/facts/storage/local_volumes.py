@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 from collections.abc import Mapping
 
@@ -10,14 +11,18 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import split_probes, with_probes
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, if_listed, read_once
+from pvefleet.storage.listing import awk_listers
+from pvefleet.storage.types import known_types
 
 LocalVolumes = Mapping[str, Seen[frozenset[str]]]
 """By storage, the last component of each volume's name. Only ZFS, LVM, Btrfs and directory storages are listed."""
 
 _NAME, _CONFIG = "local-volumes", "/etc/pve/storage.cfg"
 _STORAGES = r"""
-function out() { if (!skip && place != "") print type, id, place }
-/^[a-z]+: / { out(); type = $1; id = $2; skip = 0; place = ""; next }
+function out() { if (!skip && place != "") print lister[type], id, place }
+/^[^ \t#]+:[ \t]/ {
+  out(); type = $1; sub(/:$/, "", type); id = $2; skip = !index(" " local_types " ", " " type " "); place = ""; next
+}
 { value = $0; sub(/^[ \t]*[^ \t]+[ \t]*/, "", value) }
 $1 == "content" && value !~ /images|rootdir/ || $1 == "content-dirs" { skip = 1 }
 ($1 == "disable" || $1 == "shared") && value !~ /^(0|no|off|false)$/ { skip = 1 }
@@ -25,17 +30,19 @@ $1 == "nodes" && !index("," value ",", "," own ",") { skip = 1 }
 $1 == "path" || $1 == "vgname" || $1 == "pool" { place = value }
 END { out() }
 """
+_LOCAL_TYPES = " ".join(name for name, storage_type in known_types().items() if storage_type.location_options)
+_SELECT = f"-v local_types={shlex.quote(_LOCAL_TYPES)} {shlex.quote(awk_listers() + _STORAGES)}"
 _LIST = f"""\
 config() {{ {if_listed(_CONFIG, read_once(_CONFIG))}; }}
 own=$(readlink /etc/pve/local) && config=$(config) || exit 3
-storages=$(printf '%s\\n' "$config" | awk -v own="${{own#nodes/}}" {shlex.quote(_STORAGES)})
-while read -r type id place; do
-  case $type in
-  zfspool:) probe "storage-$id" zfs list -H -o name -t filesystem,volume -d 1 "$place" ;;
-  lvm: | lvmthin:) probe "storage-$id" lvs --noheadings -o lv_name "$place" ;;
-  dir:) probe "storage-$id" find -L "$place/images" -mindepth 2 -maxdepth 2 ;;
+storages=$(printf '%s\\n' "$config" | awk -v own="${{own#nodes/}}" {_SELECT})
+while read -r lister id place; do
+  case $lister in
+  zfs) probe "storage-$id" zfs list -H -o name -t filesystem,volume -d 1 "$place" ;;
+  lvs) probe "storage-$id" lvs --reportformat json -o lv_name "$place" ;;
+  files) probe "storage-$id" find -L "$place/images" -mindepth 2 -maxdepth 2 ;;
   # A raw image is a subvolume whose name lacks the suffix.
-  btrfs:) probe "storage-$id" find -L "$place/images" -mindepth 2 -maxdepth 2 -printf '%f\\n%f.raw\\n' ;;
+  subvolumes) probe "storage-$id" find -L "$place/images" -mindepth 2 -maxdepth 2 -printf '%f\\n%f.raw\\n' ;;
   esac
 done <<END
 $storages
@@ -44,6 +51,11 @@ END
 
 
 def _read_names(text: str) -> frozenset[str]:
+    if text.lstrip().startswith("{"):
+        try:
+            return frozenset(str(row["lv_name"]) for report in json.loads(text)["report"] for row in report["lv"])
+        except (ValueError, KeyError, TypeError):
+            raise ParseError("lvs", "expected a JSON report of logical volumes", excerpt=text[:80]) from None
     return frozenset(line.strip().rpartition("/")[2] for line in text.splitlines())
 
 

@@ -159,7 +159,8 @@ class DefaultAnswers:
 
     def _room_machinery(self, node: WorldNode) -> Answer:
         model = f"model {node.cpu_model}\n" if node.cpu_model else ""
-        return 0, f"memory {64 * 2**30}\navailable {node.memory}\ncpus 16\nflags aes\nbridge {self.bridge}\n{model}", ""
+        links = f"links {json.dumps([{'ifname': self.bridge}])}\nlinks []\n"
+        return 0, f"memory {64 * 2**30}\navailable {node.memory}\ncpus 16\nflags aes\n{model}{links}", ""
 
     def _room_storages(self, node: WorldNode) -> Answer:
         head, size = "Name Type Status Total Used Available %\n", f"{9 << 30} {1 << 30} {8 << 30} 11.11%"

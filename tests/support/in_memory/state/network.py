@@ -67,9 +67,8 @@ class Network:
 
     def _transfer_networks(self, node: WorldNode) -> Answer:
         lines = [f"{purpose} {network}" for purpose, network in self.transfer_networks.items()]
-        lines += (
-            f"{link + 2}: eth{link}    inet {ip}/24 scope global" for link, ip in enumerate(self.addresses(node.name))
-        )
+        addresses = ({"family": "inet", "local": address, "prefixlen": 24} for address in self.addresses(node.name))
+        lines.append(json.dumps([{"addr_info": [address]} for address in addresses]))
         return 0, "\n".join(lines) + "\n", ""
 
     def _node_logins(self, node: WorldNode) -> Answer:

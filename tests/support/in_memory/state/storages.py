@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+from collections.abc import Iterable, Iterator
 
 from tests.support.in_memory.node import Answer, WorldNode
 from tests.support.in_memory.state.pools import DATA, Pools, Volume
@@ -27,10 +29,27 @@ def _rbd_options(storage_cfg: str, storage: str) -> list[str]:
     return [argument for key, flag in flags.items() if key in values for argument in (flag, values[key])]
 
 
-def _as_listed(kind: str, names: tuple[str, ...] | None) -> list[str]:
-    """Return the names as the storage's program prints them. ``lvs`` pads them to the width of the longest one."""
-    width = max(map(len, names), default=0) if names and kind in ("lvm", "lvmthin") else 0
-    return [name.ljust(width) for name in names or ()]
+def _lvs_report(rows: Iterable[dict[str, str]]) -> str:
+    return json.dumps({"report": [{"lv": list(rows)}], "log": []})
+
+
+def _volume_rows(kind: str, entries: tuple[str, ...]) -> Iterator[str]:
+    """Yield what the source ``volumes`` prints for the content of one storage."""
+    if kind in ("lvm", "lvmthin"):
+        pool = "data" if kind == "lvmthin" else ""
+        pools = {pool: "", **dict.fromkeys(entries, pool)}
+        yield f"lvs\t{pool}\t" + _lvs_report({"lv_name": name, "pool_lv": pools[name]} for name in pools if name)
+    elif kind == "rbd":
+        parts = (entry.partition("@") for entry in entries)
+        yield "rbd\t" + json.dumps([{"image": image} | ({"snapshot": tag} if tag else {}) for image, _, tag in parts])
+    else:
+        tags: dict[str, list[dict[str, str]]] = {}
+        for file, _, tag in (entry.partition(":") for entry in entries):
+            if tag:
+                tags.setdefault(file, []).append({"name": tag})
+            else:
+                yield f"name\t{file}"
+        yield from (f"qemu-img\t{file}\t{json.dumps({'snapshots': found})}" for file, found in tags.items())
 
 
 class Storages:
@@ -79,9 +98,8 @@ class Storages:
             text += f"storage\t{storage}\t{kind}\n"
             text += "".join(f"option\t{option}\n" for option in _rbd_options(self.storage_cfg, storage))
             text += f"free\t{self.group_free_bytes[storage]}\n" if storage in self.group_free_bytes else ""
-            for name, _, tag in (entry.partition(":") for entry in _as_listed(kind, names)):
-                text += f"inside\t{name}\t{tag}\n" if tag else f"name\t{name}\n"
-            text += "" if names is None else "whole\n"
+            if names is not None:
+                text += "".join(f"{row}\n" for row in (*_volume_rows(kind, names), "whole"))
         return 0, text, ""
 
     def _local_volumes(self, node: WorldNode) -> Answer:
@@ -94,7 +112,8 @@ class Storages:
                 text += "\n".join(listed) + f"\n@probe {status or int(not listed)} storage-{storage}\n"
         for (storage, kind), volumes in self.storage_contents.get(node.name, {}).items():
             if kind in ("dir", "lvmthin"):
-                text += "\n".join(_as_listed(kind, volumes))
+                found = volumes or ()
+                text += _lvs_report({"lv_name": name} for name in found) if kind == "lvmthin" else "\n".join(found)
                 text += f"\n@probe {124 if volumes is None else 0} storage-{storage}\n"
         return 0, text, ""
 
