@@ -7,10 +7,12 @@ respond or has an unknown type is still included, and is marked as incompletely 
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.probes import split_probes, with_probes
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.node_runtime.scripts import shell_script
@@ -71,9 +73,14 @@ $1 == "path" || $1 == "vgname" || $1 == "pool" { place = value }
 END { out(); if (implied != "") print lister["dir"] "|dir|local||||||" implied }
 """
 
-_READ = shell_script(__package__, "volumes.sh", SELECT_STORAGES=awk_listers() + _STORAGES)
+_READ = shell_script(
+    __package__,
+    "volumes.sh",
+    SELECT_STORAGES=awk_listers() + _STORAGES,
+    LIST_STORAGE=shell_script(__package__, "list_storage.sh"),
+)
 
-SOURCES = (Source(_NAME, _READ, 20, needs_pmxcfs=True),)
+SOURCES = (Source(_NAME, with_probes(_NAME, 17, _READ), 20, needs_pmxcfs=True),)
 
 
 def parse_volumes(answers: Answers) -> Seen[tuple[StorageVolumes, ...]]:
@@ -83,7 +90,7 @@ def parse_volumes(answers: Answers) -> Seen[tuple[StorageVolumes, ...]]:
 
 def _parse(text: str) -> tuple[StorageVolumes, ...]:
     found: list[_Listing] = []
-    for number, line in enumerate(text.splitlines(), 1):
+    for number, line in enumerate(_rows(text), 1):
         match line.split("\t"):
             case ["storage", storage, storage_type]:
                 found.append(_Listing(storage, storage_type))
@@ -95,6 +102,17 @@ def _parse(text: str) -> tuple[StorageVolumes, ...]:
             case _:
                 raise ParseError(_NAME, "expected a storage", line=number, excerpt=line)
     return tuple(listing.result() for listing in found)
+
+
+def _rows(text: str) -> Iterator[str]:
+    """Yield the row of each storage, followed by the rows that its probe has finished."""
+    outputs = {key: answer.stdout.decode() for key, answer in split_probes(text).by_name.items()}
+    # Recordings up to release 0.5.0 have no probes, and their rows are already in this order.
+    for row in outputs.get("script", text).splitlines():
+        yield row
+        if row.startswith("storage\t"):
+            storage = row.split("\t")[1]
+            yield from outputs.get(f"storage-{storage}", "").split("\n")[:-1]
 
 
 class _Listing:

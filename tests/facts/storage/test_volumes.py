@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
 
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.probes import MARKER_PREFIX
 from pvefleet.facts.sources import Answer, Answers
 from pvefleet.facts.storage import volumes
 from pvefleet.facts.storage.volumes import StorageVolumes
@@ -44,7 +47,9 @@ class FakeNode:
     def read(self, config: str | None) -> Seen[tuple[StorageVolumes, ...]]:
         if config is not None:
             self.file("pve/storage.cfg", config.replace("@", f"{self.root}/"))
-        text = self._local(volumes.SOURCES[0].shell)
+        answers = tempfile.mkdtemp(dir=self.root)
+        shell = self._local(volumes.SOURCES[0].shell).replace(MARKER_PREFIX, f"{self.root}/marker.")
+        text = f"_answers={answers}/\n{shell}"
         environment = {"PATH": f"{self.root}/bin:/usr/bin:/bin", "LOG": f"{self.root}/log"}
         result = subprocess.run(["/bin/sh", "-c", text], capture_output=True, env=environment, check=False)
         return volumes.parse_volumes(
@@ -194,6 +199,28 @@ def test_volumes_source_lists_only_the_logical_volumes_of_the_storage(
 
     assert (listing.complete, listing.names) == (complete, names)
     assert node.command_log().startswith("--reportformat json")
+
+
+def test_storages_are_listed_in_parallel_so_that_one_that_hangs_does_not_delay_the_others(node: FakeNode) -> None:
+    """The first storage stays blocked until the second has been listed."""
+    os.mkfifo(node.root / "release")
+    node.file("bin/find", f"#!/bin/sh\nread -r _ <{node.root}/release\necho 100/vm-100-disk-0.raw\n")
+    node.file("bin/rbd", f"#!/bin/sh\necho >{node.root}/release\necho []\n")
+    for program in ("find", "rbd"):
+        (node.root / "bin" / program).chmod(0o755)
+
+    listings = node.read("nfs: nas\n\tpath @unreachable\n\nrbd: ceph\n").value or ()
+
+    assert [(listing.storage, listing.complete) for listing in listings] == [("nas", True), ("ceph", True)]
+
+
+def test_a_listing_that_was_killed_within_a_row_leaves_only_its_own_storage_unread() -> None:
+    text = "storage\ta\trbd\nstorage\tb\trbd\nstorage\tc\tnfs\n\n@probe 0 script\n"
+    text += 'rbd\t[{"ima\n@probe 137 storage-a\nrbd\t[]\nwhole\n\n@probe 0 storage-b\n\n@probe 124 storage-c\n'
+
+    listings = volumes.parse_volumes(Answers({"volumes": Answer(0, text.encode(), b"")}, 0.0, 0.0)).value or ()
+
+    assert [(listing.storage, listing.complete) for listing in listings] == [("a", False), ("b", True), ("c", False)]
 
 
 def test_older_recordings_with_padded_names_and_snapshot_rows_are_still_read() -> None:
