@@ -16,6 +16,7 @@ from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.findings.ceph import WRITES_BLOCKED
 from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY
 from pvefleet.findings.disks import THIN_POOL_FAILED, THIN_POOL_FULL
 from pvefleet.findings.snapshots import (
@@ -28,8 +29,9 @@ from pvefleet.findings.snapshots import (
     SNAPSHOT_IN_USE,
     STORAGE_NEARLY_FULL,
 )
+from pvefleet.guests.ceph_pools import full_pool_findings
 from pvefleet.guests.storages import guests_on_full_storage
-from pvefleet.guests.thin_pools import unwritable_pools_of
+from pvefleet.guests.thin_pools import disk_writes, unwritable_pools_of
 from pvefleet.snapshots import create, delete_and_prune
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import PruneSnapshots
@@ -72,6 +74,7 @@ class ApplySnapshots(Procedure[Premise]):
                 FREE_SPACE_UNKNOWN,
                 THIN_POOL_FULL,
                 THIN_POOL_FAILED,
+                WRITES_BLOCKED,
                 DISKS_LACK_SNAPSHOT,
                 SNAPSHOT_IN_USE,
                 DELETION_IMPOSSIBLE,
@@ -115,6 +118,8 @@ class ApplySnapshots(Procedure[Premise]):
         blocked |= {
             guest.vmid: fault.message for guest in selection.guests for fault in unwritable_pools_of(facts, guest)
         }
+        for finding in full_pool_findings(facts, map(disk_writes, selection.guests)):
+            blocked |= dict.fromkeys(map(int, finding.affected), finding.message)
         if self.create.ram:
             blocked |= ram_replication_blockers(facts, selection.guests, accepted=self.accepted)
         # Guests that do not support snapshots keep their old ones, and do not make every scheduled run fail.

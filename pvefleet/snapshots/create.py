@@ -29,9 +29,11 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
+from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.snapshots import SNAPSHOT_NAME_TAKEN_ON_DISK, SNAPSHOTS_UNSUPPORTED
+from pvefleet.guests.ceph_pools import full_pool_findings
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.steps import guest_marks
@@ -80,7 +82,7 @@ class CreateSnapshots(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset(
         {
             *(QUORUM, GUEST_CONFIGS, GUESTS),
-            *(REPLICATION_CONFIG, STORAGES, ZFS, QEMU_VERSIONS, MAPPED_DEVICES, VOLUMES),
+            *(REPLICATION_CONFIG, STORAGES, ZFS, QEMU_VERSIONS, MAPPED_DEVICES, VOLUMES, FULL_CEPH_POOLS),
             *READS,
         }
     )
@@ -112,6 +114,7 @@ class CreateSnapshots(Procedure[Premise]):
         """Yield findings about the guests and the free space on their storages."""
         selection, subject = self.select_guests(facts), facts.cluster or "cluster"
         yield from unwritable_pool_findings(facts, map(disk_writes, selection.guests))
+        yield from full_pool_findings(facts, map(disk_writes, selection.guests))
         if label_of(self.snapshot) is None:
             yield from snapshot_guests.incomplete_namesake_findings(selection.guests, self.snapshot)
         yield from snapshot_guests.selection_findings(facts, selection)

@@ -35,6 +35,7 @@ from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
+from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES
@@ -42,6 +43,7 @@ from pvefleet.findings.snapshots import (
     HA_RESOURCES_UNKNOWN,
 )
 from pvefleet.guests.backup.other_site import require_not_held
+from pvefleet.guests.ceph_pools import full_pool_findings
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.placement.fit import Need, Obstacle
@@ -139,7 +141,7 @@ class RollbackGuest(Procedure[Premise]):
     )
     reads: ClassVar[frozenset[Section]] = frozenset(
         {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, ZFS_REFERENCES, VOLUMES, HELD_GUESTS, *READS}
-    ) | {QEMU_VERSIONS, MAPPED_DEVICES}
+    ) | {QEMU_VERSIONS, MAPPED_DEVICES, FULL_CEPH_POOLS}
 
     guest: str
     snapshot: str
@@ -179,8 +181,9 @@ class RollbackGuest(Procedure[Premise]):
         guest = select_single_guest(facts, self.guest)
         snapshot = require_snapshot(guest, self.snapshot)
         # A rollback removes each thin volume before it creates the new one.
-        storages = (storage for storage, _ in volumes_of(snapshot))
+        storages = [storage for storage, _ in volumes_of(snapshot)]
         yield from unwritable_pool_findings(facts, [(guest.vmid, guest.node, storages)])
+        yield from full_pool_findings(facts, [(guest.vmid, guest.node, storages)])
         findings = tuple(rollback_findings(facts, guest, snapshot))
         yield from findings
         yield from guest_stop_findings(facts, _interrupted(guest))

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from lab import ceph_faults
 from lab.client import Lab
 from lab.scenes import shell
 from tests.support.ceph_lab import TIMEOUT, lab_with_ceph
@@ -129,6 +130,21 @@ def test_a_backup_of_rbd_disks_is_restored_with_their_content(lab: Lab) -> None:
     shell(lab, NODE, "cd /var/lib/vz/dump && qmrestore $PWD/vzdump-qemu-200-*.zst 200 && rm vzdump-qemu-200-*")
 
     assert_content(lab, "200", "saved")
+
+
+def test_a_full_pool_refuses_snapshots_and_rollbacks_but_allows_a_deletion(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    shell(lab, NODE, "pct snapshot 201 one")
+    ceph_faults.fill(lab)
+    try:
+        for command in (("snapshot.create", "201", "two"), ("snapshot.rollback", "201", "one")):
+            refused = operator.fab(*command, "--plan", "--json")
+            assert (refused.exit, ("CEP-E-0012", "vm") in refused.findings) == (3, True), refused.out
+        operator.change(tmp_path, "snapshot.delete", "201", "one")
+        assert snapshots(lab, *IMAGES["201"]) == []
+    finally:
+        ceph_faults.free_space(lab)
 
 
 def test_guests_on_rbd_migrate_and_fail_over_without_losing_data_or_snapshots(

@@ -1,0 +1,33 @@
+"""The pools of the cluster's own Ceph that block writes. This needs only one of the queries of :mod:`.ceph`."""
+
+from __future__ import annotations
+
+import json
+
+from parsers.errors import ParseError
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.sources import Answers
+from pvefleet.facts.storage import ceph
+
+_SOURCE = next(source for source in ceph.SOURCES if source.name == "ceph-osds")
+_COMMAND = "ceph osd dump"
+
+
+def _read(text: str) -> frozenset[str]:
+    """Return the pools with the flag ``full``. Ceph sets it for a full OSD under the pool, and for a reached quota."""
+    if not text:  # The node has no monitor.
+        return frozenset()
+    try:
+        pools = json.loads(text).get("pools", ())
+        return frozenset(pool["pool_name"] for pool in pools if "full" in pool.get("flags_names", "").split(","))
+    except (ValueError, LookupError, TypeError, AttributeError):
+        raise ParseError(_COMMAND, "expected the OSD map", excerpt=text[:80]) from None
+
+
+def _parse(answers: Answers) -> Seen[frozenset[str]]:
+    return answers.read(_SOURCE.name, _COMMAND, _read)
+
+
+FULL_CEPH_POOLS = ParsedSection("ceph-full-pools", (_SOURCE,), _parse, notes_only=True)
+"""The names of the full pools. Only a node with a Ceph monitor reports any."""
