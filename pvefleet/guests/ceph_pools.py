@@ -19,7 +19,7 @@ from pvefleet.storage.types import Backend, backend_of
 
 def full_pool_findings(facts: ClusterFacts, writes: Iterable[tuple[int, str, Iterable[str]]]) -> Iterator[Finding]:
     """Yield a finding for each full pool that a plan writes to. *writes* has each guest's VMID, node and storages."""
-    full = _full_pools_by_storage(facts)
+    full = full_pools_by_storage(facts)
     if not full:
         return
     guests: dict[str, list[int]] = {}
@@ -33,7 +33,7 @@ def full_pool_findings(facts: ClusterFacts, writes: Iterable[tuple[int, str, Ite
 
 
 @cached_per_facts
-def _full_pools_by_storage(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
+def full_pools_by_storage(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
     """Return the full pools of each RBD storage that has any. A storage with ``monhost`` may be in another cluster."""
     answers = (node.get(FULL_CEPH_POOLS) for node in facts.responding_nodes)
     full = frozenset[str]().union(*(seen.value for seen in answers if seen and seen.value))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,8 @@ from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support import restore_plans
+from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.world import World, make_storage_world
 
 STATES = Path(__file__).parents[1] / "fixtures/ceph-18.2/states"
@@ -83,3 +86,17 @@ def test_a_scheduled_run_skips_only_the_guests_on_the_full_pool() -> None:
 
     assert plan(world, apply).refusals == ()
     assert apply.premise(world.guest_facts(*apply.reads)).held == ((300, "Ceph pool vm is full and blocks writes"),)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("state", "is_refused"), [("full", True), ("nearfull", False)])
+def test_a_guest_is_not_restored_to_a_full_pool(state: str, is_refused: bool) -> None:
+    world = make_empty_world()
+    world.storage_cfg = re.sub(r"rbd: ceph\n(\t.*\n)*", "rbd: ceph\n\tpool vm\n", world.storage_cfg)
+    world["pve02"].overrides["ceph-osds"] = (0, (STATES / f"{state}.osds.json").read_text(), "")
+    world.backup(100)
+
+    report = restore_plans.plan(world, "100", storage="ceph").report
+
+    assert bool(report.refusals) is is_refused
+    assert any("Ceph pool vm is full" in finding.message for finding in report.findings) is is_refused

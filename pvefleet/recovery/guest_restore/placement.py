@@ -19,6 +19,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.separate_storages import UNRESPONSIVE
 from pvefleet.failover.placement import PlacementTerms, place_guests
 from pvefleet.findings.guest_restore import NO_TARGET, TARGET_STORAGE_FULL, THIN_STORAGE_MAY_FILL
+from pvefleet.guests.ceph_pools import full_pools_by_storage
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.placement.fit import Need
@@ -79,6 +80,7 @@ class Placer:
         }
         self._free = {place: row.available * 1024 for place, row in rows.items() if row.status == "active"}
         self._unresponsive = {place for place, row in rows.items() if row.status == UNRESPONSIVE}
+        self._full_pools = full_pools_by_storage(facts)
         self._taken: Counter[tuple[str, str]] = Counter()
         self._promised: Counter[tuple[str, str]] = Counter()
         self._overcommitted: dict[tuple[str, str], str] = {}
@@ -179,6 +181,8 @@ class Placer:
                 return f"storage {name} is not active on {node}"
             if unwritable := self._nodes[node].write_obstacle(name):
                 return unwritable.why
+            if pools := self._full_pools.get(name):
+                return f"storage {name} cannot be written: Ceph pool {listed(sorted(pools))} is full"
         return ""
 
     def _space_problem(self, backup: ChosenBackup, node: str) -> str:

@@ -30,6 +30,7 @@ from pvefleet.facts.guests.vmid_rules import VMID_RULES
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
+from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover.takeover_steps import EVIDENCE_READS
@@ -55,7 +56,7 @@ _READS = (
     EVIDENCE_READS
     | hold.READS
     | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS}
-    | {VMID_RULES, TAKEOVERS, BANDWIDTH_LIMITS, MAPPED_DEVICES}
+    | {VMID_RULES, TAKEOVERS, BANDWIDTH_LIMITS, MAPPED_DEVICES, FULL_CEPH_POOLS}
 )
 _SOURCES = ("zfs.datasets", "zfs.snapshots")
 
