@@ -263,7 +263,9 @@ class Restore:
             if last_user[1] != self.payload["name"]:
                 return f"it was last used by {last_user[1]}"
             status, output = self.run(*command, "-f", pool)
-        return (output.partition("\n")[0] or "zpool import timed out") if status else ""
+        # For a damaged pool, the standard output has the advice to destroy it, and precedes the error.
+        errors = re.findall(r"(?m)^cannot .*", output) or output.splitlines() or ["zpool import timed out"]
+        return str(errors[0]) if status else ""
 
     def _mount_pool(self, pool: str) -> str:
         """Mount the datasets of an imported pool. Export the pool instead if they could hide a system directory."""
