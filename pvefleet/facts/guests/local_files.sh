@@ -2,16 +2,17 @@
 #
 # The storage "local" exists even if storage.cfg does not define it.
 #
-# SINGLE_READ  the command that reads a file in /etc/pve
+# SINGLE_READ      the command that reads a file in /etc/pve
+# DIRECTORY_TYPES  the types of storage that are a directory of the node
 
 config=
 [ ! -e /etc/pve/storage.cfg ] || config=$($SINGLE_READ if=/etc/pve/storage.cfg) || exit
-printf '%s\n' "$config" | awk '
+printf '%s\n' "$config" | awk -v types=" $DIRECTORY_TYPES " '
   function flush() {
     if (id != "" && listed && path != "") print id, path "/" dirs["iso"], path "/" dirs["snippets"]
     id = path = ""; dirs["iso"] = "template/iso"; dirs["snippets"] = "snippets"
   }
-  /^[a-z]+:/ { flush(); id = $2; defined[id]; listed = ($1 == "dir:" || $1 == "btrfs:") }
+  /^[^ \t#]+:/ { flush(); id = $2; defined[id]; listed = index(types, " " substr($1, 1, length($1) - 1) " ") }
   $1 == "path" { path = $2 }
   ($1 == "shared" || $1 == "disable") && $2 != "0" { listed = 0 }
   $1 == "content-dirs" {

@@ -12,6 +12,7 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.node_runtime.scripts import shell_script
+from pvefleet.storage.types import known_types
 
 Version = tuple[int, int]
 """The major and minor number of a QEMU or machine version."""
@@ -57,7 +58,8 @@ stat -L -c '%n %d-%i' $(printf '%s/exe ' "$@") 2>/dev/null | while read -r exe b
 done
 """
 
-_FILES = shell_script(__package__, "local_files.sh", SINGLE_READ=SINGLE_READ)
+_DIRECTORY_TYPES = " ".join(name for name, known in known_types().items() if "path" in known.location_options)
+_FILES = shell_script(__package__, "local_files.sh", SINGLE_READ=SINGLE_READ, DIRECTORY_TYPES=_DIRECTORY_TYPES)
 
 # The paths are written as in fstab, with octal escapes for spaces.
 _HOST_PATHS = r"""
