@@ -82,7 +82,8 @@ class DefaultAnswers:
 
     def _boot_hostname(self, node: WorldNode) -> Answer:
         name, address = (node.hostname or node.name).partition(".")[0], f"10.77.0.{node.nodeid}"
-        return 0, f"name {name}\nhosts {address} STREAM\nresolved {address} STREAM\n", ""
+        entry = f"{address:15} STREAM {name}"
+        return 0, f"name {name}\nhosts {entry}\nresolved {entry}\n", ""
 
     def _boot_dkms(self, node: WorldNode) -> Answer:
         return 0, "", ""
