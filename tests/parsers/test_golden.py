@@ -51,7 +51,7 @@ def test_every_valid_parser_fixture_records_the_command_that_produced_it() -> No
 
 def test_every_parser_fixture_file_has_its_companion_file() -> None:
     needed = {".json": ".out", ".cmd": ".out", ".out": ".json", ".why": ".bad", ".bad": ".why"}
-    files = [Case(path) for path in FIXTURES.glob("*/*") if path.is_file()]
+    files = [Case(path) for path in FIXTURES.glob("*/*") if path.is_file() and path.name != "README.md"]
     assert [str(case) for case in files if not case.sibling_file(needed[case.path.suffix]).exists()] == []
 
 
