@@ -23,6 +23,7 @@ def _answer(node: ReplayNode, name: str) -> PollAnswers:
         "pve-9.2/corosync-quorumtool/quorate",
         (True, 3, [(1, "10.77.0.11", True), (2, "10.77.0.12", False), (3, "10.77.0.13", False)]),
     ),
+    rows("corosync-3.1.9/corosync-quorumtool/qdevice", (True, 3, [(1, "10.77.0.1", True), (2, "10.77.0.2", False)])),
     failing("debian-13/corosync-quorumtool/stopped", FAILED),
 )
 def quorum(node: ReplayNode) -> object:
