@@ -1,0 +1,33 @@
+"""Recordings up to release 0.5.0 have text where the sources now ask for JSON. Both must remain readable."""
+
+from __future__ import annotations
+
+import pytest
+
+from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
+from pvefleet.facts.section import PollAnswers
+from pvefleet.facts.sources import Answer
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
+from tests.outputs.replay import Capture
+
+pytestmark = pytest.mark.slow
+
+
+def recorded(source: str, text: str) -> PollAnswers:
+    return PollAnswers({source: Answer(0, text.encode(), b"")}, 0.0, 0.0)
+
+
+def test_addresses_in_the_text_format_of_ip_are_read() -> None:
+    text = f"migration 192.168.100.0/22\n{Capture('iproute2-6.15/ip/addresses-as-text').text}"
+
+    networks = TRANSFER_NETWORKS.parse(recorded("transfer-networks", text)).value
+
+    assert networks.addresses_in(networks.network_for("migration")) == ("192.168.100.211",)
+
+
+def test_volume_names_in_the_padded_table_of_lvs_are_read() -> None:
+    text = f"\n@probe 0 script\n{Capture('lvm-2.03/lvs/names-as-text').text}\n@probe 0 storage-local-lvm\n"
+
+    names = LOCAL_VOLUMES.parse(recorded("local-volumes", text)).value["local-lvm"].value
+
+    assert {"data", "vm-100-disk-0", "snap_vm-100-disk-0_before-upgrade"} < names
