@@ -27,6 +27,7 @@ _UNATTENDED_SECONDS = 70
 """A closed watchdog expires after 10 s if watchdog-mux configured it, and after 60 s with softdog's default."""
 _STALL_SECONDS = 90
 """The watchdog expires 60 s after its last update. HA has outlived a fault that is much older."""
+_DISK_FULL = "disk is full"
 _LINK = re.compile(r"host: (\d+) link: (\d+) is (down|up)")
 _GUEST_INTERFACE = re.compile(r"\b(tap|veth|fwbr|fwpr|fwln)\d|\bata\d|SATA")
 
@@ -54,6 +55,9 @@ def fence(outage: Outage) -> Verdict | None:
     if not proof:
         details.append("watchdog-mux logged no expiry, but the journal ends after the LRM lost its lock")
     advice = Advice("Disarm HA while you fix the cause", f"{PROGRAM} runbook.run nodes-rebooted")
+    if matching(causes, _DISK_FULL, "pmxcfs"):
+        command = f"{PROGRAM} runbook.show disk-full --set node={outage.node}"
+        advice = Advice("If the root disk is still full, free space before you start any guest", command)
     events = tuple(sorted({*causes, *loss, *evidence}, key=lambda event: event.when))
     return Verdict(Cause.FENCE, summary, events, confirmed=bool(proof), details=tuple(details), advice=(advice,))
 
@@ -120,7 +124,7 @@ def _reason_with_quorum(journal: Sequence[Event], expiry: Event) -> _Reason:
     if "exit watchdog-mux" in expiry.message:
         return "watchdog-mux was stopped while HA was active", []
     if errors := matching(recent, database_error.LOG_PATTERN, "pmxcfs"):
-        cause = "the root disk was full" if matching(errors, "disk is full") else "its database failed"
+        cause = "the root disk was full" if matching(errors, _DISK_FULL) else "its database failed"
         return f"pmxcfs rejected all writes because {cause}, so HA could not renew its lock", errors[:1]
     if stopped := matching(recent, r"Engine exiting|^corosync.service: Main process exited"):
         return "corosync stopped, so the node lost quorum", stopped[-1:]

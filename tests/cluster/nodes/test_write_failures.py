@@ -99,6 +99,7 @@ def test_node_why_names_the_full_disk_behind_a_fence() -> None:
 
     assert "pmxcfs rejected all writes because the root disk was full" in verdict.summary
     assert ERROR in verdict.evidence[0].message
+    assert "runbook.show disk-full --set node=" in verdict.advice[-1].command
 
 
 def test_node_why_does_not_blame_a_file_system_error_that_ha_has_outlived() -> None:
