@@ -31,8 +31,11 @@ ip address add 10.0.2.2/24 dev tap2
 ip link set tap2 up
 
 tcc -shared -nostdlib -o /run/xstate.so /usr/lib/pvelab/xstate.c
+# Each system call switches between two processes, which is several times slower if they are on different CPUs.
+cpu=$(sed -n 's/^Cpus_allowed_list:.*[^0-9]//p' /proc/self/status)
 # The built-in watchdog driver is disabled, because it would take /dev/watchdog from softdog.
-LD_PRELOAD=/run/xstate.so TMPDIR=/dev/shm linux.uml mem=768M uml_dir=/run con=null con0=null,fd:1 ssl=null "$@" \
+LD_PRELOAD=/run/xstate.so TMPDIR=/dev/shm taskset --cpu-list "$cpu" \
+  linux.uml mem=768M uml_dir=/run con=null con0=null,fd:1 ssl=null "$@" \
   vec2:transport=tap,ifname=tap2,gro=1 \
   ubdat=/disks/system ubdbt=/disks/btrfs ubdct=/disks/nas initcall_blacklist=harddog_miscdev_init \
   rootfstype=hostfs rw init=/usr/lib/pvelab/initramfs.sh
