@@ -22,10 +22,6 @@ class Btrfs(Directory):
     The volume `NAME.raw` is the file `disk.raw` in the subvolume `NAME`.
     """
 
-    def path(self, volume: Volume) -> Path:
-        path = super().path(volume)
-        return path.with_suffix("") / _RAW_FILE if path.suffix == ".raw" else path
-
     def volumes(self, storage: Storage) -> dict[str, int]:
         sizes = {}
         for path in sorted(Path(storage.options["path"], "images").glob("*/*")):
