@@ -1,6 +1,6 @@
 #!/bin/sh
 # The lab's NFS server. It runs in the node's kernel, but has its own network namespace, mount table and disk.
-# Usage: nas start|hang|resume
+# Usage: nas start|hang|resume|unexport
 set -eu
 
 case $1 in
@@ -28,5 +28,6 @@ EOF
     ;;
   hang) ip -netns nas route replace blackhole 10.79.0.1 ;;
   resume) ip -netns nas route flush 10.79.0.1 ;;
-  *) echo "usage: nas start|hang|resume" >&2 && exit 2 ;;
+  unexport) nsenter --target "$(pgrep -x rpc.mountd)" --mount --net exportfs -ua ;;
+  *) echo "usage: nas start|hang|resume|unexport" >&2 && exit 2 ;;
 esac

@@ -1,4 +1,4 @@
-"""Emulate `pct`: list, status, create, restore, set, and the subcommands that it shares with `qm`."""
+"""Emulate `pct`: list, status, create, restore, set, fsck, and the subcommands that it shares with `qm`."""
 
 from __future__ import annotations
 
@@ -84,6 +84,19 @@ def _restore(args: list[str], options: dict[str, str]) -> int:
     return restore(LXC, arguments.vmid(args[0], usage), args[1], options)
 
 
+def _fsck(args: list[str], options: dict[str, str]) -> int:
+    from .real.containers import check_volume
+
+    vmid = guest_cli.vmid(args, "pct fsck <vmid> [OPTIONS]")
+    config, device = guest_cli.load(LXC, vmid), options.get("device", "rootfs")
+    if device not in config:
+        raise CommandError(f"cannot run command on non-existing mount point {device}")
+    if guests.pid(LXC, vmid):
+        raise CommandError("cannot run fsck when container is running")
+    check_volume(config[device].partition(",")[0])
+    return 0
+
+
 def _migrate(args: list[str], options: guest_cli.Options) -> int:
     from . import migration  # Deferred, so that the other subcommands start faster.
 
@@ -94,6 +107,7 @@ _COMMANDS = {
     "migrate": _migrate,
     **guest_cli.common(LXC),
     **snapshot_cli.commands(LXC),
+    "fsck": _fsck,
     "list": _list,
     "status": _status,
     "create": _create,

@@ -21,6 +21,7 @@ LAB_DIRECTORIES = ("tests/campaign", "tests/lab", "tests/system")
 SLOW_DIRECTORIES = (
     *LAB_DIRECTORIES,
     "tests/native_syntax",
+    "tests/outputs",
     *(f"tests/{name}" for name in ("advice", "benchmarks", "installations", "manual_changes", "runner", "unknown")),
 )
 """No test in these directories is quick, so ``make test`` does not import them."""
@@ -102,7 +103,7 @@ EVERY_COMMIT = (
 """The suites that CI always runs after ``make test``."""
 
 ROTATING = (
-    _lab_suite("lab", "lab and not (smoke or story or chained or zfs or two_labs)", LABS, shard_count=51),
+    _lab_suite("lab", "lab and not (smoke or story or chained or zfs or kernel or two_labs)", LABS, shard_count=51),
     _lab_suite("chained", "lab and chained", LABS, by_file=True),
     _lab_suite("two-labs", "two_labs", workers="0", shard_count=2),
     Suite("sweeps", "sweep and not lab", shard_count=36, options=("--every-moment",), background=True),
@@ -113,8 +114,9 @@ ROTATING = (
 COMPLETE_ONLY = (
     Suite("lowest-alone", "alone and not lab", "0", options=_NOT_WITH_OLD_LIBRARIES, exclusive=True, lowest=True),
     _lab_suite("zfs", "zfs", workers="0", shard_count=6, exclusive=True),
+    _lab_suite("kernel", "kernel", workers="0", exclusive=True),
 )
-"""The suites that only ``make test-all`` runs. Compiling OpenZFS takes longer than a rotating shard may."""
+"""The suites that only ``make test-all`` runs. The VMs of ``zfs`` and ``kernel`` need an otherwise idle machine."""
 
 SUITES = (*QUICK, *EVERY_COMMIT, *ROTATING, *COMPLETE_ONLY)
 

@@ -88,6 +88,7 @@ def test_each_combination_of_pytest_markers_is_collected_by_the_expected_test_su
         "lab chained": "chained",
         "lab chained story": "stories chained",
         "lab zfs": "zfs",
+        "lab kernel": "kernel",
     }
     write_tests(**{markers.replace(" ", "_"): (markers, "True") for markers in expected})
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from lab.pve import guests, service_manager
+from lab.pve.cfs import CommandError
 from lab.pve.layout import ETC_PVE, LIB, NodeSettings
 from lab.pve.process import PATH
 
@@ -108,8 +109,12 @@ class Lrm:
         return WORK_POLL if self._agent.busy else seconds
 
     def _report(self) -> None:
-        if self.is_quorate():
+        if not self.is_quorate():
+            return
+        try:
             self._files.write_lrm_status(self._settings.name, self._agent.report(time.time()))
+        except CommandError as error:
+            self.log(f"unable to write lrm status file - {error}", warning=True)
 
 
 def _parse_sid(sid: str) -> tuple[guests.Kind, int]:

@@ -1,4 +1,4 @@
-"""Format and mount the volumes of a container."""
+"""Format, check and mount the volumes of a container."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from lab.pve import storage
+from lab.pve.cfs import CommandError
 
 from .commands import output
 
@@ -23,6 +24,21 @@ def format_volume(volume: storage.Volume) -> None:
     if not volume.is_file_system:
         # Without Proxmox's option `-O mmp`, which delays each mount by 11 s or more.
         output("mkfs.ext4", "-q", str(volume.path))
+
+
+def check_volume(volid: str) -> None:
+    """Check and repair the file system of a volume.
+
+    Raises:
+        CommandError: the volume is a subvolume, or fsck has found errors, even if it has repaired them.
+    """
+    volume = storage.volume(volid)
+    if volume.is_file_system:
+        raise CommandError(f"unable to run fsck for '{volid}' (format == subvol)")
+    volume.storage.backend.activate(volume)
+    argv = ["fsck", "-a", "-l", str(volume.path)]
+    if code := subprocess.run(argv, check=False).returncode:
+        raise CommandError(f"command '{' '.join(argv)}' failed: exit code {code}", code)
 
 
 def activate_volumes(options: dict[str, str]) -> list[str]:
