@@ -22,7 +22,7 @@ pytestmark = pytest.mark.lab
 SOURCES_OF_EMULATIONS = {
     *("units", "ntp", "memberships", "corosync-log", "boots", "membership-log", "upgrade", "pveversion"),
     *("zfs-datasets", "zfs-snapshots", "zfs-references", "snapshot-sizes", "local-volumes"),
-    *("room-storages", "restore-points"),
+    "room-storages",
 }
 """These sources run emulated programs, and have something to report on the sample cluster."""
 
@@ -38,7 +38,7 @@ def test_emulated_programs_print_only_formats_of_the_real_programs(sample_lab: L
     real = real_formats(tmp_path)
     declared = [source for section in all_sections().values() if not section.is_variant for source in section.sources]
     by_name = {source.name: source for source in (*declared, BOOTS, MEMBERSHIPS)}
-    sources = [by_name[name] for name in SOURCES_OF_EMULATIONS & real.keys()]
+    sources = [by_name[name] for name in SOURCES_OF_EMULATIONS]
     script = compose_script(*extend_timeouts(sources, PROBE, slowdown=10, max_seconds=120), slowdown=10)
 
     _, output, _ = sample_lab.exec("pve01", ["sh", "-s", "--", NONCE], stdin=script.encode(), timeout=150)

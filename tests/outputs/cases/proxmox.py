@@ -12,6 +12,7 @@ from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.room import STORAGE_STATES
 from pvefleet.facts.host import machine
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.failover.start_steps import EJECT_MISSING_MEDIA
 from pvefleet.recovery.guest_restore import trial_program
@@ -48,12 +49,19 @@ def separate_storage_states(node: ReplayNode) -> object:
     return {row.name: row.available for row in states if row.status == "active"}
 
 
+@reads(rows("pve-9.2/perl/sharing", {"ceph", "nas", "san"}))
+def shared_storages(node: ReplayNode) -> object:
+    node.write("/usr/share/perl5/PVE/Storage/Custom/Plugin.pm")
+    return {storage for storage, is_shared in known(node.facts(PLUGIN_SHARING)).items() if is_shared}
+
+
 @reads(
     rows("pve-9.2/pvesm/list-lvm-thin", {"local-lvm": {"local-lvm:vm-100-disk-0", "local-lvm:vm-2001-disk-0"}}),
     rows(
         "pve-9.2/pvesm/list-nfs pve-9.2/pvesm/list-rbd",
         {"nas": {"nas:310/vm-310-disk-0.qcow2"}, "ceph": {"ceph:vm-310-disk-0"}},
     ),
+    rows("pve-9.2/pvesm/list-backup pve-9.2/pvesm/list-iso", {"nas": set(), "local": {"local:iso/a.iso"}}),
     empty("pve-9.2/pvesm/list-none", {"local": set()}),
     failing("pve-9.2/pvesm/list-unknown-storage", {}),
 )
@@ -65,6 +73,7 @@ def volumes_of_held_guests(node: ReplayNode) -> object:
 
 
 @reads(
+    rows("pve-9.2/pvesh/backups", [(2001, "lxc", 1113871)]),
     empty("pve-9.2/pvesh/backups-none", []),
     failing("pve-9.2/pvesh/backups-unknown-storage", "storage 'nosuch' does not exist"),
 )
@@ -109,6 +118,8 @@ def volumes_of_a_test_guest(node: ReplayNode) -> object:
     rows("pve-9.2/guest_status--qm-running", "running"),
     rows("pve-9.2/guest_status--qm-stopped", "stopped"),
     rows("pve-9.2/guest_status--pct", "stopped"),
+    failing("pve-9.2/qm/status-missing", FAILED),
+    failing("pve-9.2/pct/status-missing", FAILED),
 )
 def status_of_a_test_guest(node: ReplayNode) -> object:
     program, _, vmid = node.captures[0].argv
