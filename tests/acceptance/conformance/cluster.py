@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-import pytest
 import testinfra
 
 from pvefleet.core.errors import PvefleetError
@@ -58,10 +57,6 @@ class Node:
     def version(self) -> str:
         return self.output("pveversion").split("/")[1]
 
-    @property
-    def datasets(self) -> list[str]:
-        return self.output("zfs list -H -o name").split()
-
     def wait_for_members(self, count: int) -> None:
         self.wait_for("corosync-quorumtool -s | grep -qx %s", f"Nodes: *{count}")
 
@@ -93,14 +88,3 @@ class Cluster:
             node.wait_for_members(len(self.nodes))
             node.wait_for("stat -c %s /etc/pve/local | grep -q ^lrw", "%A")
             node.wait_for("! corosync-cfgtool -s | grep -q disconnected")
-
-    def storage(self, kind: str, content: str) -> tuple[str, dict[str, str]]:
-        """Return the name and options of a storage that every node has. Skip the test if there is none."""
-        config = self.first.read("/etc/pve/storage.cfg")
-        for name, lines in re.findall(rf"^{kind}: (\S+)((?:\n[ \t].*)*)", config, re.MULTILINE):
-            options = dict(re.findall(r"\n\s+(\S+) ?(.*)", lines))
-            allowed = options["nodes"].split(",") if "nodes" in options else [node.name for node in self.nodes]
-            is_everywhere = all(node.name in allowed for node in self.nodes) and options.get("disable", "0") == "0"
-            if is_everywhere and content in options.get("content", "images"):
-                return name, options
-        pytest.skip(f"needs a {kind} storage for {content} on every node")

@@ -42,6 +42,10 @@ class CommandLine:
         """Make a change that must succeed. No risk is accepted."""
         self._run(*arguments, "--yes")
 
+    def refused_change(self, *arguments: object) -> None:
+        """Try a change that pvefleet must refuse."""
+        self._run(*arguments, "--yes", exit_codes=(3,))
+
     def confirmed_change(self, *arguments: object) -> None:
         """Make a change with the confirmation text of its plan."""
         plan = json.loads(self._run(*arguments, "--plan"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import cache
 
 import pytest
 
@@ -14,9 +15,10 @@ from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.paths import require_hosts_toml
 from tests.acceptance.conformance.cluster import Cluster
 from tests.acceptance.conformance.command_line import CommandLine
-from tests.acceptance.conformance.guests import NAME, Container, Guest, Vm, foreign_guests
+from tests.acceptance.conformance.guests import NAME, Container, Guest, Vm, existing_guest, foreign_guests
 from tests.acceptance.conformance.power import Power
 from tests.acceptance.conformance.result_table import ResultTable
+from tests.acceptance.conformance.storages import Storage, storages_of
 
 _TABLE = ResultTable()
 _USAGE, _REFUSED = 2, 3
@@ -33,12 +35,41 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if bool(config.getoption("power_on")) != bool(config.getoption("power_off")):
         raise pytest.UsageError("--power-off and --power-on must be given together")
+    config.addinivalue_line("markers", "storages(description, where): run only on the storages that *where* accepts")
     config.pluginmanager.register(_TABLE)
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Repeat each test that has a guest for every suitable storage of the cluster."""
+    if "storage" not in metafunc.fixturenames:
+        return
+    storages = _guest_storages(metafunc.config) if metafunc.config.getoption("change_cluster") else []
+    reason = "needs a storage for guests on every node"
+    if marker := metafunc.definition.get_closest_marker("storages"):
+        storages = [storage for storage in storages if marker.kwargs["where"](storage)]
+        reason = f"needs {marker.args[0]} on every node"
+    if not metafunc.config.getoption("change_cluster"):
+        reason = "needs --change-cluster"
+    # The ID is the type, because the result table has no names.
+    cases = [pytest.param(storage, id=storage.type) for storage in storages]
+    metafunc.parametrize("storage", cases or [pytest.param(None, id="none", marks=pytest.mark.skip(reason=reason))])
+
+
+@cache
+def _guest_storages(config: pytest.Config) -> list[Storage]:
+    return [
+        storage for storage in storages_of(_connect(config)) if storage.allows("images") or storage.allows("rootdir")
+    ]
 
 
 @pytest.fixture(scope="session")
 def cluster(pytestconfig: pytest.Config) -> Cluster:
     """The cluster that pvefleet's commands act on without ``-H``."""
+    return _connect(pytestconfig)
+
+
+@cache
+def _connect(pytestconfig: pytest.Config) -> Cluster:
     try:
         inventory = load_inventory(require_hosts_toml(current_environment()))
         clusters = inventory.clusters
@@ -85,15 +116,21 @@ def pvefleet(cluster: Cluster, reports: CommandLine, pytestconfig: pytest.Config
 
 
 @pytest.fixture
-def vm(cluster: Cluster, pvefleet: CommandLine) -> Vm:
+def vm(cluster: Cluster, pvefleet: CommandLine, storage: Storage) -> Guest:
     """A running VM on the last node."""
-    return Vm.create(cluster, cluster.last)
+    return _create(Vm, cluster, storage)
 
 
 @pytest.fixture(params=[Vm, Container], ids=["vm", "container"])
-def guest(cluster: Cluster, pvefleet: CommandLine, request: pytest.FixtureRequest) -> Guest:
+def guest(cluster: Cluster, pvefleet: CommandLine, storage: Storage, request: pytest.FixtureRequest) -> Guest:
     """A running VM or container on the last node."""
-    return request.param.create(cluster, cluster.last)
+    return _create(request.param, cluster, storage)
+
+
+def _create(kind: type[Guest], cluster: Cluster, storage: Storage) -> Guest:
+    if not storage.allows(kind.content):
+        pytest.skip(f"needs the content type {kind.content}")
+    return kind.create(cluster, storage)
 
 
 @pytest.fixture
@@ -123,8 +160,7 @@ def _clean_up(cluster: Cluster) -> None:
     if f"node-affinity: {NAME}" in first.read("/etc/pve/ha/rules.cfg").splitlines():
         first.output("ha-manager rules remove %s", NAME)
     for vmid in vmids:
-        kind = Container if first.succeeds("ls /etc/pve/nodes/*/lxc/%s.conf", vmid) else Vm
-        kind(cluster, vmid).remove()
+        existing_guest(cluster, vmid).remove()
     if f"group: {NAME}" in first.read("/etc/pve/ha/groups.cfg").splitlines():
         first.output("ha-manager groupremove %s", NAME)
     lrm_status = f"/etc/pve/nodes/{cluster.last}/lrm_status"

@@ -8,11 +8,13 @@ from typing import ClassVar, Self
 from uuid import uuid4
 
 from tests.acceptance.conformance.cluster import Cluster, Node, wait_until
+from tests.acceptance.conformance.storages import Storage, storages_of
 
 NAME = "pvefleet-acceptance"
 """The name of the suite's guests, HA rule and HA group."""
 VMIDS = range(999100, 999200)
 
+_DISK = re.compile(r"^(?:virtio0|rootfs): ([^,\n]+)", re.MULTILINE)
 _INIT = "#!/bin/sh\ntrap exit PWR TERM\nwhile :; do /bin/sleep 60 & wait; done\n"
 # The template consists of the node's own sh and sleep.
 _CREATE_CONTAINER = """\
@@ -28,6 +30,15 @@ chmod 755 sbin/init
 tar czf ../template.tar.gz .
 cd /
 pct create "$2" "$work/template.tar.gz" --hostname "$3" --rootfs "$4" --memory 64 --onboot 1 --ostype unmanaged
+"""
+# QEMU holds the metadata of a running VM's image in memory, so QEMU itself must write to the image.
+_WRITE_THROUGH_QEMU = """\
+set -e
+file=$(mktemp)
+trap 'rm "$file"' EXIT
+echo "$2" >"$file"
+device=/machine/peripheral/virtio0/virtio-backend
+printf 'qemu-io -d %s "%s"\\n' $device "write -s $file 0 512" $device flush | qm monitor "$1"
 """
 
 
@@ -47,21 +58,25 @@ def foreign_guests(cluster: Cluster) -> list[str]:
 
 @dataclass(frozen=True)
 class Guest:
-    """What VMs and containers share. Subclasses add ``_create``, ``_data_file`` and ``_runs_on``."""
+    """What VMs and containers share. Subclasses add ``_create``, ``_write_image`` and ``_runs_on``."""
 
     cluster: Cluster
     vmid: int
+    storage: Storage
     program: ClassVar[str]
     content: ClassVar[str]
+    directory: ClassVar[str]
 
     @classmethod
-    def create(cls, cluster: Cluster, node: Node) -> Self:
-        """Start a guest under a VMID that has no files or volumes yet, so that the cleanup removes only its own."""
-        storage, _ = cluster.storage("zfspool", cls.content)
-        unused = (cls(cluster, vmid) for vmid in VMIDS if vmid not in cluster.owners())
+    def create(cls, cluster: Cluster, storage: Storage) -> Self:
+        """Start a guest on the last node.
+
+        Its VMID has no files or volumes yet, so the cleanup removes only what the suite has created.
+        """
+        unused = (cls(cluster, vmid, storage) for vmid in VMIDS if vmid not in cluster.owners())
         guest = next(new for new in unused if not any(new.volumes(peer) or new.files(peer) for peer in cluster.nodes))
-        guest._create(node, f"{storage}:0.0625")
-        node.output("%s start %s", cls.program, guest)
+        guest._create(cluster.last, f"{storage}:0.0625")
+        guest.start()
         return guest
 
     def __str__(self) -> str:
@@ -72,22 +87,32 @@ class Guest:
         return self.cluster.node(self.cluster.owners()[self.vmid])
 
     @property
+    def config_file(self) -> str:
+        return f"/etc/pve/nodes/{self.node}/{self.directory}/{self}.conf"
+
+    @property
     def disk(self) -> str:
-        """The dataset of the disk that the guest's configuration names."""
-        config = self.node.output("%s config %s", self.program, self)
-        (volume,) = re.findall(r"^(?:virtio0|rootfs): [^:]+:([^,\n]+)", config, re.MULTILINE)
-        return f"{self.cluster.storage('zfspool', self.content)[1]['pool']}/{volume}"
+        """The ID of the volume that the guest's configuration names."""
+        return _DISK.findall(self.node.read(self.config_file))[0]
+
+    def start(self) -> None:
+        self.node.output("%s start %s", self.program, self)
+
+    def stop(self) -> None:
+        self.node.output("%s stop %s", self.program, self)
 
     def write(self) -> str:
-        """Write new bytes to the disk, and return them."""
-        data, path = uuid4().hex, self._data_file(self.node, self.disk)
-        self.node.output("echo %s | dd of=%s conv=notrunc,fsync", data, path)
+        """Write new bytes to the disk of the running guest, and return them."""
+        data, node = uuid4().hex, self.node
+        if path := self.storage.plain_file(node, self.disk, self.content):
+            node.output("echo %s | dd of=%s conv=notrunc,fsync", data, path)
+        else:
+            self._write_image(node, data)
         return data
 
-    def read(self, node: Node | None = None, dataset: str = "") -> str:
-        """Return the bytes on the disk, on its replica on *node*, or on another *dataset* there."""
-        node = node or self.node
-        return node.output("head -c 32 %s", self._data_file(node, dataset or self.disk))
+    def read(self, node: Node | None = None, volume: str = "") -> str:
+        """Return the bytes on the disk, on its replica on *node*, or on another *volume* there."""
+        return self.storage.read(node or self.node, volume or self.disk, self.content)
 
     def runs_on(self) -> list[str]:
         """Return every node that has a process for the guest."""
@@ -101,7 +126,7 @@ class Guest:
 
     def volumes(self, node: Node) -> list[str]:
         """Return the guest's disks and replicas on *node*, including those that pvefleet has renamed."""
-        return [name for name in node.datasets if re.search(rf"[/-](vm|subvol)-{self}-disk-[0-9]+$", name)]
+        return self.storage.volumes(node, self.vmid)
 
     def files(self, node: Node) -> list[str]:
         """Return the guest's backups in the storage ``local``, and the configurations that a restore has set aside."""
@@ -119,8 +144,9 @@ class Guest:
         wait_until(self._stop, f"guest {self} has stopped")
         for node in self.cluster.nodes:
             for volume in self.volumes(node):
-                if (node, volume) != (self.node, self.disk):
-                    node.wait_for("! zfs list %s || zfs destroy -r %s", volume, volume)
+                is_in_use = volume == self.disk and (node is self.node or self.storage.is_shared)
+                if not is_in_use:
+                    self.storage.free(node, volume)
             for path in self.files(node):
                 node.output("rm -f %s", path)
         # A node that has just booted may have started the guest again.
@@ -133,27 +159,40 @@ class Guest:
 
 
 class Vm(Guest):
-    program, content = "qm", "images"
+    program, content, directory = "qm", "images", "qemu-server"
 
     def _create(self, node: Node, disk: str) -> None:
+        disk = f"{disk},format={self.storage.vm_format}"
         node.output("qm create %s --name %s --memory 64 --kvm 0 --onboot 1 --virtio0 %s", self, NAME, disk)
 
-    def _data_file(self, node: Node, dataset: str) -> str:
-        node.wait_for("test -e %s", device := f"/dev/zvol/{dataset}")
-        return device
+    def _write_image(self, node: Node, data: str) -> None:
+        node.output("sh -c %s sh %s %s", _WRITE_THROUGH_QEMU, self, data)
+        assert self.read() == data, "QEMU has not written to the disk"
 
     def _runs_on(self, node: Node) -> bool:
         return node.succeeds('kill -0 "$(cat %s)"', f"/run/qemu-server/{self}.pid")
 
 
 class Container(Guest):
-    program, content = "pct", "rootdir"
+    program, content, directory = "pct", "rootdir", "lxc"
 
     def _create(self, node: Node, disk: str) -> None:
         node.output("sh -c %s sh %s %s %s %s", _CREATE_CONTAINER, _INIT, self, NAME, disk)
 
-    def _data_file(self, node: Node, dataset: str) -> str:
-        return node.output("zfs mount %s 2>/dev/null; zfs get -H -o value mountpoint %s", dataset, dataset) + "/data"
+    def _write_image(self, node: Node, data: str) -> None:
+        pid = node.output("lxc-info --name %s --pid --no-humanize", self)
+        write, root = f"echo {data} >/data", f"/proc/{pid}/root"
+        node.output("nsenter --target %s --all /bin/sh -c %s && sync -f %s/data", pid, write, root)
 
     def _runs_on(self, node: Node) -> bool:
         return node.succeeds("grep -q %s /proc/net/unix", f"@/var/lib/lxc/{self}/command")
+
+
+def existing_guest(cluster: Cluster, vmid: int) -> Guest:
+    """Return a guest that the suite has created earlier."""
+    directory = f"/etc/pve/nodes/{cluster.owners()[vmid]}"
+    container_config = cluster.first.read(f"{directory}/lxc/{vmid}.conf")
+    volumes = _DISK.findall(container_config or cluster.first.read(f"{directory}/qemu-server/{vmid}.conf"))
+    name = volumes[0].partition(":")[0]
+    storage = next(storage for storage in storages_of(cluster) if storage.name == name)
+    return (Container if container_config else Vm)(cluster, vmid, storage)

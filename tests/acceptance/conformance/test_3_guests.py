@@ -6,22 +6,46 @@ import pytest
 
 from tests.acceptance.conformance.cluster import wait_until
 from tests.acceptance.conformance.guests import NAME
+from tests.acceptance.conformance.storages import storages_of
+
+SHORT, LONG = "s1", "before-the-upgrade"
+"""Snapshot names of different lengths, because programs pad the columns of their listings."""
 
 
-def test_rollback_returns_the_bytes_of_the_snapshot(pvefleet, guest) -> None:
-    saved = guest.write()
-    pvefleet.change("snapshot.create", guest, "before")
+def test_snapshots_roll_back_and_leave_no_orphans(pvefleet, guest) -> None:
+    node, program = guest.node, guest.program
+    oldest = guest.write()
+    native = node.host.run("%s snapshot %s %s", program, str(guest), SHORT)
+    if "snapshot feature is not available" in native.stderr:
+        pvefleet.refused_change("snapshot.create", guest, LONG)
+        pytest.skip("Proxmox VE has no snapshots here, and pvefleet refuses them")
+    assert native.succeeded, native.stderr
+    newer = guest.write()
+    pvefleet.change("snapshot.create", guest, LONG)
     guest.write()
+    assert pvefleet.report("snapshot.orphans")["orphans"] == []
 
-    pvefleet.confirmed_change("snapshot.rollback", guest, "before")
-    assert guest.read() == saved
+    pvefleet.confirmed_change("snapshot.rollback", guest, LONG, "--start")
+    assert (guest.read(), guest.runs_on()) == (newer, [node.name])
 
-    pvefleet.confirmed_change("snapshot.delete", guest, "before")
-    assert "before" not in guest.node.output(
-        "%s listsnapshot %s && zfs list -t all -r %s", guest.program, guest, guest.disk
-    )
+    pvefleet.confirmed_change("snapshot.delete", guest, LONG)
+    assert LONG not in node.output("%s listsnapshot %s", program, guest)
+    pvefleet.confirmed_change("snapshot.rollback", guest, SHORT, "--start")
+    assert guest.read() == oldest
+
+    # A deletion that fails on the storage and is then forced leaves this state.
+    guest.stop()
+    node.output('config=$(sed %s %s) && echo "$config" >%s', r"/^parent:/d; /^\[/,$d", *[guest.config_file] * 2)
+    (orphan,) = pvefleet.report("snapshot.orphans")["orphans"]
+    assert (orphan["vmid"], orphan["snapshot"]) == (guest.vmid, SHORT)
+    if guest.storage.has_volume_chains:
+        assert orphan["command"] == "", "the disk still needs this snapshot as its backing file"
+        return
+    node.output("sh -c %s", orphan["command"])
+    assert (pvefleet.report("snapshot.orphans")["orphans"], guest.read()) == ([], oldest)
 
 
+@pytest.mark.storages("a ZFS storage", where=lambda storage: storage.is_zfs)
 def test_replication_job_copies_and_removes_a_replica(cluster, pvefleet, vm) -> None:
     pvefleet.change("replication.create", vm, cluster.first)
     for _ in range(2):
@@ -36,17 +60,20 @@ def test_replication_job_copies_and_removes_a_replica(cluster, pvefleet, vm) -> 
 
 
 def test_restore_returns_the_backup_and_keeps_the_disk(cluster, pvefleet, guest) -> None:
-    storage, options = cluster.storage("dir", "backup")
-    if options["path"] != "/var/lib/vz":
+    backups = [storage for storage in storages_of(cluster) if storage.options.get("path") == "/var/lib/vz"]
+    if not (backups and backups[0].allows("backup")):
         pytest.skip("needs backups in /var/lib/vz")
     saved = guest.write()
-    guest.node.output("%s stop %s && vzdump %s --storage %s", guest.program, guest, guest, storage)
+    guest.stop()
+    guest.node.output("vzdump %s --storage %s", guest, backups[0])
+    guest.start()
     newer = guest.write()
+    guest.stop()
 
     pvefleet.confirmed_change("guest.restore", guest)
 
     assert (guest.read(), guest.runs_on()) == (saved, [cluster.last.name])
-    assert {guest.read(dataset=volume) for volume in guest.volumes(guest.node)} == {saved, newer}
+    assert {guest.read(volume=volume) for volume in guest.volumes(guest.node)} == {saved, newer}
 
 
 def test_drain_and_undrain_move_a_running_guest(cluster, pvefleet, guest) -> None:
@@ -62,9 +89,11 @@ def test_drain_and_undrain_move_a_running_guest(cluster, pvefleet, guest) -> Non
     assert (guest.read(), guest.runs_on()) == (data, [cluster.last.name])
 
 
+@pytest.mark.storages("a shared or ZFS storage", where=lambda storage: storage.is_shared or storage.is_zfs)
 def test_ha_follows_a_migration_a_rule_and_maintenance(cluster, pvefleet, vm) -> None:
     first, last = cluster.first, cluster.last
-    vm.replicate(*cluster.nodes[:-1])
+    if vm.storage.is_zfs:
+        vm.replicate(*cluster.nodes[:-1])
     pvefleet.change("ha.add", vm)
     assert f"vm:{vm} ({last}, started)" in first.output("ha-manager status")
 

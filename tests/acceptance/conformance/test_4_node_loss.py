@@ -5,6 +5,27 @@ from __future__ import annotations
 import pytest
 
 
+@pytest.mark.storages("a shared storage", where=lambda storage: storage.is_shared)
+def test_failover_on_shared_storage_loses_no_data(cluster, pvefleet, power, guest) -> None:
+    last = cluster.last
+    data = guest.write()
+    power.cut()
+
+    pvefleet.confirmed_change("guest.failover", last, *power.statement)
+    target = guest.node
+    assert target is not last
+    assert guest.read() == data
+
+    newest = guest.write()
+    power.restore()
+    cluster.wait_until_complete()
+    assert guest.runs_on() == [target.name]
+    pvefleet.change("guest.failback", last)
+
+    assert (guest.read(), guest.runs_on()) == (newest, [last.name])
+
+
+@pytest.mark.storages("a ZFS storage", where=lambda storage: storage.is_zfs)
 def test_failover_salvage_and_failback_keep_all_data(cluster, pvefleet, power, guest) -> None:
     first, last = cluster.first, cluster.last
     replicated = guest.write()
@@ -23,7 +44,7 @@ def test_failover_salvage_and_failback_keep_all_data(cluster, pvefleet, power, g
     pvefleet.change("guest.failback", last)
 
     assert (guest.read(), guest.runs_on()) == (newest, [last.name])
-    assert {guest.read(dataset=volume) for volume in guest.volumes(last)} == {newest, unreplicated}
+    assert {guest.read(volume=volume) for volume in guest.volumes(last)} == {newest, unreplicated}
 
 
 def test_dead_node_is_removed_and_joins_again(cluster, pvefleet, power) -> None:
