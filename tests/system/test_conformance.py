@@ -25,6 +25,9 @@ _STATE = """\
 zfs list -H -t all -o name; find /etc/pve /var/lib/vz -name '*9991*'; ls /run/watchdog-mux.active
 cd /etc/pve; cat replication.cfg ha/*.cfg | grep .; grep _addr corosync.conf | sort; nft list tables
 """
+_DEFAULT_INSTALLATION = """\
+pvesm set local-zfs --disable 1 && pvesm add lvmthin local-lvm --vgname pve --thinpool data --content rootdir,images
+"""
 _PUBLISH_RSA_KEY = """\
 set -e; key=/etc/ssh/ssh_host_rsa_key
 ssh-keygen -q -t rsa -b 2048 -N '' -f $key; echo "HostKey $key" >>/etc/ssh/sshd_config; systemctl restart ssh
@@ -76,8 +79,8 @@ def run_suite(lab: Lab, *options: str, exit_code: int = 0) -> str:
         ),
         pytest.param("9.2", "2_cluster", marks=pytest.mark.systemd, id="systemd"),
         pytest.param("9.2", "3_guests and not container", id="vms"),
-        pytest.param("9.2", "4_node_loss and not container", id="node-loss"),
-        pytest.param("9.2", "container", id="containers"),
+        pytest.param("9.2", "4_node_loss and not container and not shared", id="node-loss"),
+        pytest.param("9.2", "container and not shared", id="containers"),
         ("8", "ha_follows"),
     ],
     indirect=["empty_lab"],
@@ -89,6 +92,19 @@ def test_the_suite_passes_and_removes_what_it_has_made(empty_lab: Lab, part: str
 
     assert "skipped" not in table
     assert leftover_files(empty_lab) == []
+    assert state_of(empty_lab) == before
+
+
+def test_the_guest_tests_need_no_zfs(empty_lab: Lab) -> None:
+    shell(empty_lab, "pve01", _DEFAULT_INSTALLATION)
+    before = state_of(empty_lab)
+
+    table = run_suite(
+        empty_lab, "--change-cluster=lab", "-k", "(snapshots or restore or replication) and not container"
+    )
+
+    assert table.count("[vm-lvmthin]") == table.count("  passed") == 2
+    assert "skipped: needs a ZFS storage on every node" in table
     assert state_of(empty_lab) == before
 
 
@@ -110,7 +126,7 @@ def test_the_suite_only_reads_by_default_and_refuses_to_change_a_cluster_with_gu
     assert table.count("  passed") == 3
     assert not re.search(r"pve0|\blab\b|\.77\.", table)
     assert "is not prod" in run_suite(lab, "--change-cluster=prod", exit_code=3)
-    assert "did not create" in run_suite(lab, "--change-cluster=lab", "-k", "rollback", exit_code=3)
+    assert "did not create" in run_suite(lab, "--change-cluster=lab", "-k", "snapshots", exit_code=3)
     assert (state_of(lab), operator.runs()) == before
 
 
@@ -119,9 +135,9 @@ def test_the_suite_cleans_up_after_a_failure_and_after_a_killed_suite(empty_lab:
     before = state_of(empty_lab)
     leftover = "qm create 999107 --name pvefleet-acceptance --virtio0 local-zfs:1 --start 1"
     assert empty_lab.exec("pve02", leftover.split())[0] == 0
-    options = ("--change-cluster=lab", "-k", "failover and vm", "--power-off=false", "--power-on=true")
+    options = ("--change-cluster=lab", "-k", "salvage and vm", "--power-off=false", "--power-on=true")
 
     assert "needs --lose-node" in run_suite(empty_lab, *options)
-    assert "keep all data [vm]  FAILED\n" in run_suite(empty_lab, *options, "--lose-node", exit_code=1)
+    assert "keep all data [vm-zfspool]  FAILED\n" in run_suite(empty_lab, *options, "--lose-node", exit_code=1)
 
     assert state_of(empty_lab) == before

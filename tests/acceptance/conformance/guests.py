@@ -99,7 +99,8 @@ class Guest:
         self.node.output("%s start %s", self.program, self)
 
     def stop(self) -> None:
-        self.node.output("%s stop %s", self.program, self)
+        # After a quick restart, the cleanup of the previous QEMU process holds the lock for 30 s.
+        self.node.wait_for("%s stop %s", self.program, self)
 
     def write(self) -> str:
         """Write new bytes to the disk of the running guest, and return them."""
