@@ -12,7 +12,7 @@ _DIRECTORY_TYPES = ("dir", "nfs", "cifs")
 _ACTIVATE = "PVE::Storage::activate_volumes(PVE::Storage::config(), [$ARGV[0]])"
 
 # Print the first line of an image, or of the file "data" in its ext4 file system. The image may be in use, so this
-# script reads a copy. e2fsck replays the journal of a container that has lost its power.
+# script reads a copy.
 _READ_IMAGE = """\
 set -e
 copy=$(mktemp)
@@ -21,8 +21,7 @@ qemu-img convert -U -f "$2" -O raw "$1" "$copy"
 if [ "$3" = images ]; then
   head -c 32 "$copy"
 else
-  e2fsck -fy "$copy" >&2 || [ $? -lt 4 ]
-  debugfs -R 'cat /data' "$copy"
+  debugfs -c -R 'cat /data' "$copy"
 fi
 """
 
