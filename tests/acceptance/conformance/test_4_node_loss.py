@@ -20,7 +20,7 @@ def test_failover_on_shared_storage_loses_no_data(cluster, pvefleet, power, gues
     power.restore()
     cluster.wait_until_complete()
     assert guest.runs_on() == [target.name]
-    pvefleet.change("guest.failback", last)
+    pvefleet.change("guest.failback", last, "--guests", guest)
 
     assert (guest.read(), guest.runs_on()) == (newest, [last.name])
 
