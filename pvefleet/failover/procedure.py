@@ -7,7 +7,7 @@ node that all nodes report as its owner, and only after the failed node was chec
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
@@ -245,9 +245,7 @@ class Failover(Procedure[Premise]):
             )
         if jobs := ", ".join(premise.stopped):
             yield remark(f"these replication jobs stay disabled to protect unreplicated data on their targets: {jobs}")
-        salvage = f"{PROGRAM} guest.salvage --node {lost}"
-        yield pvefleet_step("save its unreplicated data", salvage, condition=f"when {lost} is back")
-        yield pvefleet_step("then fail back the guests", f"{PROGRAM} guest.failback --to {lost}")
+        yield from _return_advice(lost, premise.going)
 
     def _loss_is_lower_bound(self, guest: Relocated) -> bool:
         """Return whether the loss is a lower bound: the guest uses a replica, and its node may have kept running."""
@@ -284,3 +282,16 @@ class Failover(Procedure[Premise]):
             yield unlock_step(locked, handover)
         yield from start_steps(going, handover)
         yield health_step(going)
+
+
+def _return_advice(lost: str, moved: Sequence[Relocated]) -> Iterator[NextStep]:
+    """Yield the commands that bring the *moved* guests back to the node *lost*."""
+    failback, condition = f"{PROGRAM} guest.failback --to {lost}", f"when {lost} is back"
+    # By default, the failback selects guests by their replication jobs. A guest on shared storage has no job.
+    if not all(guest.disks for guest in moved):
+        failback += " --guests " + ",".join(str(guest.vmid) for guest in moved)
+    if not any(guest.disks for guest in moved):
+        yield pvefleet_step("fail back the guests", failback, condition=condition)
+        return
+    yield pvefleet_step("save its unreplicated data", f"{PROGRAM} guest.salvage --node {lost}", condition=condition)
+    yield pvefleet_step("then fail back the guests", failback)

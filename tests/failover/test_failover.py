@@ -81,6 +81,24 @@ def test_failover_starts_guests_from_replicas_and_disables_replication_to_the_de
     assert any("102" in line for line in report.next)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("with_replica", "selected"), [(False, "100"), (True, "100,101")])
+def test_the_advised_failback_names_guests_on_shared_storage(tmp_path: Path, with_replica: bool, selected: str) -> None:
+    """Without --guests, the failback selects by replication jobs, and would leave such a guest where it is."""
+    world = make_failover_world()
+    world.vm(100, "pve02", "scsi0: nas:100/vm-100-disk-0.qcow2\nonboot: 1\n")
+    if with_replica:
+        world.guest(101, {"pve03": 60})
+    for name in ("pve01", "pve03"):
+        table = "Name Type Status Total Used Available %\nnas nfs active 9 1 8 1%\nlocal-zfs zfspool active 9 1 8 1%\n"
+        world[name].overrides["room-storages"] = (0, table, "")
+
+    advice = run_failover(stage_with_dead_node(tmp_path / "stage", world).process("one")).next
+
+    assert any(line.endswith(f"guest.failback --to pve02 --guests {selected}") for line in advice)
+    assert any("guest.salvage" in line for line in advice) == with_replica
+
+
 def test_the_time_of_the_power_off_limits_the_worst_case_loss(stage: Stage) -> None:
     with_known_time = replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600))
     report = plan_failover(stage.process("one"), with_known_time).report
