@@ -23,7 +23,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.quorum.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Section
-from tests.gates.source import trace_lanes
+from tests.gates.source import guarded_lanes, trace_lanes
 from tests.support.in_memory.stage import Stage
 
 RUN = "20261121-032104-0001"
@@ -141,7 +141,7 @@ def capture_gates(scenario: Scenario, directory: Path) -> Iterator[Gate]:
     """
     stage = scenario.make_stage(directory)
     plan = scenario.plan(stage)
-    steps = [step for lane in plan.lanes for step in lane.steps]
+    steps = [step for lane in guarded_lanes(plan, plan.lanes) for step in lane.steps]
     if not any(part.gate for step in steps for _, part in _gated_parts(step)):
         return
     context = replace(stage.process("operator").run_context(), read_secret=lambda _name: scenario.secret.encode())

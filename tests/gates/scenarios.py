@@ -31,6 +31,7 @@ from tests.support.failover_stage import make_failback_stage, make_proof
 from tests.support.in_memory.programs import corosync
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.backups import vm_config
+from tests.support.providers import add_server_vm
 from tests.support.restore_stage import make_restore
 from tests.support.scenarios import disarmed_ha, failover, joining_remove_node, joining_remove_with_guests
 from tests.support.scenarios.corosync_change_links import RECONNECT, make_dead_link_stage
@@ -105,6 +106,13 @@ def _with_ha_guest_on_dead_node(stage: Any) -> None:
     """No CRM is running, so HA does not recover the guest."""
     stage.world.ha.resources = "vm: 100\n\tstate started\n\n"
     stage.world.stop_crms()
+
+
+def _stage_with_storage_server(directory: Path) -> Stage:
+    """VM 150 serves the storage of the stopped VM 100."""
+    world = add_server_vm(drain_stage.make_empty_world())
+    world.vm(100, "pve01", drain_stage.SHARED_DISK_CONF.format(100))
+    return Stage(directory, world)
 
 
 def _with_enabled_job(stage: Any) -> None:
@@ -288,6 +296,7 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "guest.start, HA guest and locked guest": variant(
         "guest.start", partial(faults.guest_is_locked, vmid=101), guests="@all"
     ),
+    "guest.stop, provider of a storage": variant("guest.stop", on=_stage_with_storage_server, guests="150"),
     "guest.stop, HA guest": variant("guest.stop", guests="103"),
     "guest.switchover, enabled job": variant("guest.switchover", _with_enabled_job),
     "guest.switchover, disks missing": variant("guest.switchover", _with_guest_without_disks, guests="105"),

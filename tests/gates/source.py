@@ -17,7 +17,8 @@ from typing import Any
 
 import pvefleet
 from pvefleet.engine.planning import Planned
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.step_guard import with_step_guard
 
 PRODUCT = Path(pvefleet.__file__).parent
 _NOT_GATES = frozenset({"done", "settled", "skip_if", "checks"})
@@ -89,8 +90,13 @@ def trace_lanes(*plans: Planned) -> Trace:
                 function.cache_clear()
     with Trace() as trace:
         for plan in plans:
-            tuple(plan.procedure.lanes(plan.premise))
+            guarded_lanes(plan, tuple(plan.procedure.lanes(plan.premise)))
     return trace
+
+
+def guarded_lanes(plan: Planned, lanes: tuple[Lane, ...]) -> tuple[Lane, ...]:
+    """Return *lanes* with the gates that the procedure adds when its run starts."""
+    return with_step_guard(plan.procedure, lanes, lambda _: plan.facts, plan.report.accepted)
 
 
 def unevaluated_gates(trace: Trace) -> list[str]:
