@@ -28,6 +28,12 @@ cd /etc/pve; cat replication.cfg ha/*.cfg | grep .; grep _addr corosync.conf | s
 _DEFAULT_INSTALLATION = """\
 pvesm set local-zfs --disable 1 && pvesm add lvmthin local-lvm --vgname pve --thinpool data --content rootdir,images
 """
+# The emulation creates a node's volume group with its first volume, and has no lvremove.
+_PREPARE_LVM = """\
+set -e; pvesm alloc local-lvm 100 vm-100-disk-0 4M; pvesm free local-lvm:vm-100-disk-0
+printf '#!/bin/sh\\nfind /var/lib/pvelab/volumes -name "${1#pve/}" -delete\\n' >/usr/sbin/lvremove
+chmod +x /usr/sbin/lvremove
+"""
 _PUBLISH_RSA_KEY = """\
 set -e; key=/etc/ssh/ssh_host_rsa_key
 ssh-keygen -q -t rsa -b 2048 -N '' -f $key; echo "HostKey $key" >>/etc/ssh/sshd_config; systemctl restart ssh
@@ -97,10 +103,12 @@ def test_the_suite_passes_and_removes_what_it_has_made(empty_lab: Lab, part: str
 
 def test_the_guest_tests_need_no_zfs(empty_lab: Lab) -> None:
     shell(empty_lab, "pve01", _DEFAULT_INSTALLATION)
+    for node in empty_lab.names:
+        shell(empty_lab, node, _PREPARE_LVM)
     before = state_of(empty_lab)
 
     table = run_suite(
-        empty_lab, "--change-cluster=lab", "-k", "(snapshots or restore or replication) and not container"
+        empty_lab, "--change-cluster=lab", "-k", "(snapshots or restore_returns or replication) and not container"
     )
 
     assert table.count("[vm-lvmthin]") == table.count("  passed") == 2

@@ -39,6 +39,12 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(_TABLE)
 
 
+def pytest_sessionstart(session: pytest.Session) -> None:
+    """Read the storages before the collection, during which a refusal would be shown as a traceback."""
+    if session.config.getoption("change_cluster"):
+        _guest_storages(session.config)
+
+
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Repeat each test that has a guest for every suitable storage of the cluster."""
     if "storage" not in metafunc.fixturenames:

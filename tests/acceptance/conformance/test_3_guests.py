@@ -41,6 +41,7 @@ def test_snapshots_roll_back_and_leave_no_orphans(pvefleet, guest) -> None:
     if guest.storage.has_volume_chains:
         assert orphan["command"] == "", "the disk still needs this snapshot as its backing file"
         return
+    assert orphan["command"], orphan["doubt"]
     node.output("sh -c %s", orphan["command"])
     assert (pvefleet.report("snapshot.orphans")["orphans"], guest.read()) == ([], oldest)
 
