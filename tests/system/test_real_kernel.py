@@ -152,7 +152,7 @@ def test_btrfs_snapshots_of_an_image_and_a_subvolume_roll_back_and_are_deleted(o
     assert on_node(lab, f"cat {BTRFS_SUBVOLUME}/data") == "one"
 
     change(operator, "snapshot.delete", "102,103", "one")
-    assert on_node(lab, "btrfs subvolume list -r /mnt/btrfs | awk '{print $NF}'").split() == [
+    assert on_node(lab, "btrfs subvolume list -r /mnt/btrfs | awk '{print $NF}' | sort").split() == [
         "images/102/vm-102-disk-0@before-upgrade",
         "images/103/subvol-103-disk-0.subvol@before-upgrade",
     ]
