@@ -270,6 +270,8 @@ def test_the_advice_for_a_full_root_disk_prevents_the_reset(operator: Operator, 
     wait_for_script(lab, NODE, "ha-manager status | grep 'lrm pve01 (active, watchdog active'")
     on_node(lab, FILL_ROOT_DISK)
     wait_for_script(lab, NODE, "journalctl -u pve-ha-lrm | grep '=> lost_agent_lock'")
+    # pvefleet searches the journal of pmxcfs only if the LRM has not written its status for 15 s.
+    wait_for_script(lab, NODE, "find /etc/pve/local/lrm_status ! -newermt '15 seconds ago' | grep .")
 
     on_node(lab, "rm /var/lib/vz/ballast")
     status = operator.status()
