@@ -20,10 +20,12 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.engine import journal, journal_copies, planning, runs
+from pvefleet.engine.commands import Command
 from pvefleet.engine.journal import Entry, Header
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import Phase
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.corosync import COROSYNC

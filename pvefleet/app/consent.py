@@ -17,8 +17,9 @@ from pvefleet.core.confirmation import same_confirmation
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import in_parentheses
 from pvefleet.engine.acceptance import Accept
-from pvefleet.engine.procedure import Lane, Secrets
+from pvefleet.engine.procedure import Secrets
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.steps import Lane
 from pvefleet.findings.catalogue import CATALOGUE, kind_by_code
 from pvefleet.fleet.environment import Environment
 from pvefleet.views.present import present_plan

@@ -19,8 +19,9 @@ from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.object_states import targets_of
 from pvefleet.engine.planning import Planned
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.review import Review
+from pvefleet.engine.steps import Lane
 from pvefleet.engine.targets import Access
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.views.present import present_note

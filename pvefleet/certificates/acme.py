@@ -20,7 +20,9 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Secrets, Step, Traits
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.procedure import Procedure, Secrets, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.acme import ACME, AcmeFacts
 from pvefleet.facts.pve.certificates import CERTIFICATES, CUSTOM_CERTIFICATE

@@ -14,7 +14,9 @@ from typing import ClassVar
 from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
 from pvefleet.engine import backup_on_node, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Secrets, Step, Traits
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.procedure import NothingToDo, Procedure, Secrets, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.facts.section import Section

@@ -17,8 +17,10 @@ from pvefleet.core.advice import NextStep, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import named
 from pvefleet.engine import expected_findings
+from pvefleet.engine.commands import Command
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Command, Lane, Procedure, Remedy, Step, Traits
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.steps import Lane, Remedy, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.certificates import CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE

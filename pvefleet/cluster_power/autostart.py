@@ -17,7 +17,8 @@ from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.formatting import listed
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.commands import Command
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid

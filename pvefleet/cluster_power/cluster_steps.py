@@ -14,9 +14,10 @@ from pvefleet.cluster_power.cluster_checks import BootIds
 from pvefleet.cluster_power.startup_order import ClusterGuest, StartGroup, describe_order, group_name
 from pvefleet.core.formatting import count, listed
 from pvefleet.engine import expected_findings
+from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE, CLUSTER_LOCK
 from pvefleet.engine.journal import Entry
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA

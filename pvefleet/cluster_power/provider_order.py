@@ -9,7 +9,7 @@ from functools import partial
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.formatting import listed
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import STORAGES

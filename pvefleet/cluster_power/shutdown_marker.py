@@ -14,8 +14,9 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.release import VERSION
+from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.agent import black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS, StartState

@@ -27,7 +27,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA

@@ -21,7 +21,8 @@ from pvefleet.corosync.link_edit import link_port
 from pvefleet.corosync.reconnect_checks import local_files_match
 from pvefleet.corosync.write_conf import ConfChangePremise, conf_change_steps, digest, write_command
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.commands import Command
+from pvefleet.engine.steps import Step
 from pvefleet.facts.quorum.fallback import UNIT
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.node_runtime.scripts import shell_script

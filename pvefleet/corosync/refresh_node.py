@@ -25,7 +25,9 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.corosync import change_checks
 from pvefleet.corosync.write_conf import digest
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
+from pvefleet.engine.commands import Command
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.host.health import HEALTH

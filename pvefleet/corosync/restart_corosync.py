@@ -22,7 +22,9 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
+from pvefleet.engine.commands import Command
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.ha import HA

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.cluster.quorum.totem import ConfEdit
-from pvefleet.engine.procedure import Command
+from pvefleet.engine.commands import Command
 from pvefleet.facts.host.health import TEST_CONF
 from pvefleet.facts.quorum.fallback import FOLDER, UNIT, UNITS
 from pvefleet.node_runtime.revert_timer import FIRED_PATH, RECORD_FIRED

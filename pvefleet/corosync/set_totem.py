@@ -27,7 +27,8 @@ from pvefleet.corosync.conf_edit import next_version
 from pvefleet.corosync.totem_keys import lookup_setting, parse_settings
 from pvefleet.corosync.totem_plan import UNCHANGED, TotemPlan, links_follow_late, plan_totem
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Remedy, Step, Traits
+from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
+from pvefleet.engine.steps import Lane, Remedy, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.pve.ha import HA

@@ -25,7 +25,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.corosync import change_checks
 from pvefleet.corosync.link_edit import link_numbers, link_port
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
+from pvefleet.engine.commands import Command
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.fallback import DROP_TABLE as _TABLE

@@ -26,7 +26,8 @@ from pvefleet.corosync.conf_edit import with_version
 from pvefleet.corosync.link_edit import link_numbers
 from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
-from pvefleet.engine.procedure import REFUSED, Command, Remedy, Step
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.steps import Remedy, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START

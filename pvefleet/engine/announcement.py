@@ -16,9 +16,9 @@ from pvefleet.engine import guard
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.lease import Lease
-from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import COMPLETED_PHASES, Act, AwaitGate, Effect, History, Phase, Record, Settle
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 MAX_SILENCE = 180.0

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pvefleet.engine.procedure import Command
+from pvefleet.engine.commands import Command
 from pvefleet.facts.runs.detached import FOLDER, STAT
 
 RECORD_FUNCTION = f"""\

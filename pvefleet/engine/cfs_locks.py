@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine.guard import SET_ENVIRONMENT
-from pvefleet.engine.procedure import Step
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.steps import Step
 
 DIRECTORY = "/etc/pve/priv/lock"
 COROSYNC_CONF = "file-corosync_conf"

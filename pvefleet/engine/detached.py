@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pvefleet.engine.procedure import REFUSED, UNLIMITED, Command
+from pvefleet.engine.commands import REFUSED, UNLIMITED, Command
 from pvefleet.engine.tasks_on_node import RUNNING
 from pvefleet.facts.runs.detached import FOLDER, UNIT
 

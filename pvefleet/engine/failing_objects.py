@@ -9,8 +9,9 @@ from itertools import takewhile
 
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.core.failure import Failure, ObjectKind
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.commands import Command
 from pvefleet.engine.repeated_failures import is_same_error
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from pvefleet.cluster.runs.fired_timers import closing_fix, describe_fired_timers, has_replaced_step
 from pvefleet.cluster.runs.report import CLOSED, RunReport
-from pvefleet.engine.procedure import Lane
+from pvefleet.engine.steps import Lane
 from pvefleet.facts.runs.held_run import FiredTimer
 
 _CLOSING_TASKS = frozenset({"run.resume", "run.undo", "run.clean"})

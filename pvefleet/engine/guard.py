@@ -20,8 +20,8 @@ from math import inf
 from pvefleet.cluster.runs.step_failure import specific_reason
 from pvefleet.core import failure_reason
 from pvefleet.engine import queued_tasks
+from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.journal import CLOSED_PATTERN
-from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.agent.alerts import SETTINGS_FILE
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.runs.held_run import HAS_LEASE, VOID_LEASE

@@ -8,7 +8,7 @@ from functools import partial
 
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.object_states import ObjectState, Observation, is_same, observe_objects, sections_to_add, state_of
-from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 

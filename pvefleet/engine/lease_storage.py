@@ -14,7 +14,8 @@ from pvefleet.cluster.runs.report import GuestMove, PlannedStep, PlanReport
 from pvefleet.cluster.runs.storage import run_storage_finding
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
 

@@ -22,8 +22,8 @@ from pvefleet.engine.object_states import (
     runs_on_any_node,
     state_of,
 )
-from pvefleet.engine.procedure import Step
 from pvefleet.engine.state_machine import Phase
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.timeline import unix_time
 from pvefleet.facts.agent.boot_records import TASK_HISTORY

@@ -12,7 +12,7 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import identity_of, is_same_guest
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.journal import OBJECTS, Entry
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts

@@ -21,8 +21,9 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import lease_storage, quorum_gains, split_brain, unreplicated_data, write_checks
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.poller import Poller
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
+from pvefleet.engine.procedure import NothingToDo, Procedure, SafetyCritical
 from pvefleet.engine.run_context import Clock
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.runs.storage import PLAN_SECTIONS

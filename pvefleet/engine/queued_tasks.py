@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from pvefleet.engine import tasks_on_node
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.commands import Command
+from pvefleet.engine.steps import Step
 from pvefleet.node_runtime.programs import python_program
 
 _SUBMIT_TIMEOUT = 20

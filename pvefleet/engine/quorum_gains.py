@@ -12,7 +12,7 @@ from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import Accept, assess_risks
 from pvefleet.engine.consequences import QuorumGain
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads, Section
 from pvefleet.findings.standby import STANDBY_NOT_CHECKED

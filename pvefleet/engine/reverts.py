@@ -9,8 +9,8 @@ from functools import partial
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet
 from pvefleet.engine.journal import Entry, step_history
-from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.state_machine import COMPLETED_PHASES, History, Phase
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.timeline import unix_time
 from pvefleet.facts.cluster_facts import ClusterFacts
 

@@ -13,8 +13,8 @@ from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets
 from pvefleet.engine.journal import Entry, Header, step_history
 from pvefleet.engine.manual_changes import ManualChanges
 from pvefleet.engine.object_states import Observation, observe_objects, sections_for, targets_of
-from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.state_machine import History, pending_steps
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts

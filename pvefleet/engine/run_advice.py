@@ -24,8 +24,9 @@ from pvefleet.core.program import PROGRAM, with_program_name
 from pvefleet.engine import quorum_gains, unreplicated_data
 from pvefleet.engine.journal import Entry, last_epoch
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.state_machine import History, Phase
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS

@@ -13,7 +13,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import Entry, Header, run_state, step_failures, step_history, steps_with_leftovers
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reverts import can_revert
 from pvefleet.engine.run_advice import (
     abort_if_hopeless,
@@ -25,6 +25,7 @@ from pvefleet.engine.run_advice import (
     without_repetition,
 )
 from pvefleet.engine.state_machine import History, Phase
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 

@@ -40,7 +40,7 @@ from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.object_states import Observation, clocks_of, observe_objects, sections_for, targets_of
 from pvefleet.engine.planning import Planned, plan_reads, plan_with_retry
 from pvefleet.engine.poller import Poller
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.review import Review, reads_for, review_run
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_execution import execute_run
@@ -53,6 +53,7 @@ from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.step_guard import with_step_guard
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts

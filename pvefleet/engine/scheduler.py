@@ -24,6 +24,7 @@ from pvefleet.engine import guard, journal_copies, lease, queued_tasks, quorum_g
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.blockers import awaited_text
 from pvefleet.engine.cfs_locks import LockWaiter
+from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.identity_gates import ExpectedObjects
 from pvefleet.engine.journal import AWAITED, OBJECTS, Entry, Header
@@ -31,7 +32,6 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.poll_pacing import MANY_LANES, PollPacer
 from pvefleet.engine.poller import Poller
-from pvefleet.engine.procedure import Command, Lane, Step
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.settling import Settling, wait_state
 from pvefleet.engine.split_brain import SplitBrainWatch
@@ -52,6 +52,7 @@ from pvefleet.engine.state_machine import (
     drive_lane,
 )
 from pvefleet.engine.step_execution import StepExecution
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.unreplicated_data import HA_UNREAD, DataGuard
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads

@@ -9,8 +9,8 @@ from math import ceil
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet, unmet
 from pvefleet.core.formatting import duration
 from pvefleet.core.inventory import POLL_SECONDS
-from pvefleet.engine.procedure import Step
 from pvefleet.engine.state_machine import AwaitGate, Effect, Settle
+from pvefleet.engine.steps import Step
 from pvefleet.engine.transfer_watch import TransferWatch
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS

@@ -12,7 +12,7 @@ from enum import StrEnum
 from typing import Any
 
 from pvefleet.cluster.verdict import Blocker, Check, Verdict, first_unmet
-from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS
 from pvefleet.facts.observation import ProblemKind, observations_in

@@ -11,12 +11,13 @@ from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
+from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import GuardStatus, StepCommands
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import LOCK_TIMEOUT, Lease
-from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import CutShort, Declined, Failed, NotRun, Pausing
+from pvefleet.engine.steps import Step
 
 CommandBatch = tuple[str, tuple[Command, ...]]
 """Consecutive commands for one node."""

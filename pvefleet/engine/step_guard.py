@@ -7,7 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 from pvefleet.cluster.runs.report import TakenRisk
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 

@@ -38,7 +38,7 @@ _LOCK = 9
 
 
 class Task:
-    """One native command. ``Queued`` in engine/procedure.py describes the options."""
+    """One native command. ``Queued`` in engine/commands.py describes the options."""
 
     def __init__(
         self,

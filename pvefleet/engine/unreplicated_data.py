@@ -19,7 +19,7 @@ from pvefleet.cluster.replicas.unconfigured import unconfigured_disk_finding
 from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.finding import Finding
 from pvefleet.engine.consequences import Consequences, with_owners, with_resources
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads

@@ -15,7 +15,8 @@ from pvefleet.cluster.runs.report import GuestMove, PlannedStep
 from pvefleet.core.advice import Fix, next_steps
 from pvefleet.core.finding import Finding
 from pvefleet.engine.lease_storage import acting_nodes, is_rescue
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 

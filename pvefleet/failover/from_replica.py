@@ -16,7 +16,8 @@ from pvefleet.cluster.replicas.target_only import Pool, pool_of
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine import attempts
-from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS

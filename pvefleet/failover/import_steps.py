@@ -12,7 +12,7 @@ from functools import partial
 
 from pvefleet.cluster.replicas.target_only import pool_of
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.pending_imports import PendingImport, Role

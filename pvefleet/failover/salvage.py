@@ -33,9 +33,11 @@ from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, s
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step, Traits
+from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS

@@ -9,7 +9,8 @@ from functools import partial
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.core.advice import NextStep
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import REFUSED, Queued, Step
+from pvefleet.engine.commands import REFUSED, Queued
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES

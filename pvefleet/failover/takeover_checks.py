@@ -12,7 +12,7 @@ from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster.verdict import failed_permanently as given_up
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import REFUSED
+from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import RUNNING
 from pvefleet.failover.decision import Relocated

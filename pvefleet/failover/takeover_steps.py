@@ -19,7 +19,8 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import attempts, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Access, guest_targets, guests_of_jobs, resource_targets
 from pvefleet.facts.base import BASE
 from pvefleet.facts.guests.listing import GUESTS

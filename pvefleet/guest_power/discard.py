@@ -13,7 +13,8 @@ from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, Step, Traits
+from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import Reads

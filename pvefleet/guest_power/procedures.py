@@ -15,8 +15,9 @@ from pvefleet.core.formatting import listed, named, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, Traits
+from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.steps import Lane
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts

@@ -12,9 +12,10 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import Check, is_blocked
 from pvefleet.core.formatting import duration
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import requested_states
 from pvefleet.engine.detached import watch_queue
-from pvefleet.engine.procedure import Command, Lane, Step, Use
+from pvefleet.engine.steps import Lane, Step, Use
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.instances import GUEST_INSTANCES

@@ -9,7 +9,8 @@ from functools import partial
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.commands import Command
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guests.owed_starts import OWED_STARTS, RECORD
 from pvefleet.guests.owed_program import LOCKS

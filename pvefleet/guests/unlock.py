@@ -16,8 +16,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import off_option
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Target
 from pvefleet.evidence.checks import UNREACHABLE_BMC_CAUTION, needs_only_statement, needs_statement_for_bmc
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.verdict import MET, Verdict, blocked, failed_permanently, unmet
-from pvefleet.engine.procedure import REFUSED, Command
+from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.node_runtime.scripts import shell_script
 

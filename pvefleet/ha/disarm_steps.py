@@ -19,8 +19,9 @@ from pvefleet.cluster.releases import lacks_disarm_command
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.engine import expected_findings
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE

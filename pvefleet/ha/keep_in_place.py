@@ -17,8 +17,9 @@ from pvefleet.cluster.replicas import unsalvaged
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA

@@ -15,8 +15,9 @@ from pvefleet.cluster.ha_model import build_ha_model, is_natively_disarmed
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import requested_states
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA

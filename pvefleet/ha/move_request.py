@@ -18,7 +18,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.consequences import Consequences
-from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts

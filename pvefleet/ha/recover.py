@@ -18,7 +18,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Traits
+from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS

@@ -18,8 +18,9 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import MET, Verdict, blocked, unmet
 from pvefleet.core.advice import NextStep, native_step
 from pvefleet.engine import attempts
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA

@@ -15,8 +15,9 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.runs.storage import prefer_writable
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS

@@ -15,8 +15,9 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.inventory import guest_inventory

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from pvefleet.cluster.ha_model import SAVED_STATES_FILE, HaModel, build_ha_model
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.engine.procedure import Command
+from pvefleet.engine.commands import Command
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 _COMMAND_TIMEOUT = 600.0

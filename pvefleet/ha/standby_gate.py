@@ -9,7 +9,7 @@ from functools import partial
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
 from pvefleet.core.finding import Severity
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads

@@ -15,7 +15,7 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model, is_lrm_cleanly_st
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.releases import lacks_disarm_command
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.engine.procedure import Command
+from pvefleet.engine.commands import Command
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 LRM_UNIT, CRM_UNIT = "pve-ha-lrm", "pve-ha-crm"

@@ -14,7 +14,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
 from pvefleet.diagnosis.boot_check import checks
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD

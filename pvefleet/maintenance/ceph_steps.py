@@ -22,7 +22,8 @@ from functools import partial
 from pvefleet.cluster import ceph_faults, ceph_health
 from pvefleet.cluster.verdict import MET, Check, Verdict
 from pvefleet.core.finding import Finding
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.commands import Command
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP, NOOUT_KEY
 from pvefleet.findings.ceph import CEPH_NEEDS_NODE, REBOOT_CANNOT_FINISH, SINGLE_REPLICA_DURING_OUTAGE

@@ -18,7 +18,8 @@ from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, s
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, Procedure, Traits
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.guests.steps.provider_gate import with_provider_gate

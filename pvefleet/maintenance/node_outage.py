@@ -13,8 +13,8 @@ from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
+from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
-from pvefleet.engine.procedure import Command
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import REBOOT_LOSES_QUORUM, RUNNING_ON_TARGET_NODE
 from pvefleet.maintenance import ceph_steps

@@ -9,8 +9,9 @@ from functools import partial
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.engine import expected_findings
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import maintenance_mode
-from pvefleet.engine.procedure import Command, Lane, Step, Use
+from pvefleet.engine.steps import Lane, Step, Use
 from pvefleet.engine.targets import Target
 from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -24,9 +24,10 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Traits
+from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS, migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS

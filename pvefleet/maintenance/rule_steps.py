@@ -15,9 +15,10 @@ from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
 from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.perl_text import escape_rule_comment
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
-from pvefleet.engine.procedure import Command, Remedy, Step
+from pvefleet.engine.steps import Remedy, Step
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS

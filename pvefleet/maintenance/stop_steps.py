@@ -17,7 +17,7 @@ from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import duration
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT

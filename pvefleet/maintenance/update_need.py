@@ -18,7 +18,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.boot.next_boot import NEXT_BOOT, NextBoot
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.host.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE

@@ -27,9 +27,10 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.corosync import restart_corosync
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.host.packages import SERVICES

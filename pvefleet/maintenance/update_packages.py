@@ -19,7 +19,8 @@ from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.versions import version_numbers
 from pvefleet.engine import detached, expected_findings
-from pvefleet.engine.procedure import Command, Diagnosis, Step
+from pvefleet.engine.commands import Command
+from pvefleet.engine.steps import Diagnosis, Step
 from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts, node_value
 from pvefleet.facts.guests.listing import GUESTS

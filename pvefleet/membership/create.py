@@ -13,7 +13,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS

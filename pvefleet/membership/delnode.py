@@ -10,7 +10,8 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import count
 from pvefleet.corosync.rollback_timer import LOCK_FUNCTIONS
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.steps import Step
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section

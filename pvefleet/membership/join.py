@@ -26,10 +26,12 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
+from pvefleet.engine.commands import Command
 from pvefleet.engine.detached import watch_task
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS

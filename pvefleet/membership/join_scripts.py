@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pvefleet.access.prepare.local_key import key_label
 from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import REFUSED, Command
+from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.facts.runs.detached import UNIT
 from pvefleet.membership.join_checks import JOIN_TASK
 from pvefleet.membership.preflight_records import Candidate

@@ -21,9 +21,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine import detached
+from pvefleet.engine.commands import Command
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.qnetd import KEY_TRANSFER_FILE, QNETD
 from pvefleet.facts.runs.detached import TASKS

@@ -10,7 +10,8 @@ from pvefleet.cluster.nodes.standing import check_cluster_nodes
 from pvefleet.cluster.quorum.qdevice import is_qdevice_voting
 from pvefleet.cluster.runs.detached_tasks import is_not_running, not_failed
 from pvefleet.engine import detached, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.steps import Step
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.membership import removal

@@ -8,7 +8,7 @@ from functools import partial
 
 from pvefleet.cluster.replicas.model import effective_target
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import guests_of_jobs
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.replicas.jobs import quorate_view

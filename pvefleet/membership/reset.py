@@ -17,8 +17,10 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine import detached, expected_findings
+from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import REFUSED, Command, Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Confirmation, Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.agent import alerts, black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS

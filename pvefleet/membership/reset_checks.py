@@ -16,7 +16,7 @@ from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.node import VIA_LOCAL
-from pvefleet.engine.procedure import REFUSED
+from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.separation import (

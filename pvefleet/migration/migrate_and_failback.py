@@ -24,7 +24,8 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, Step, Traits
+from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts

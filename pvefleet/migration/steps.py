@@ -8,7 +8,8 @@ from functools import partial
 from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.commands import Command
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS

@@ -10,7 +10,8 @@ from typing import ClassVar
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.stored_names import stored_as
-from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Confirmation, Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.node_logins import REPLICATION

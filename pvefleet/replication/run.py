@@ -14,7 +14,9 @@ from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.core.stored_names import stored_as
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
+from pvefleet.engine.commands import Command
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import job_targets
 from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value

@@ -15,8 +15,9 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import Check, Verdict
 from pvefleet.core.formatting import listed
 from pvefleet.engine import expected_findings
+from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Access, Target, job_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION

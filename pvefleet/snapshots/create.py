@@ -17,8 +17,9 @@ from pvefleet.core.formatting import named, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.state_machine import Phase
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -18,8 +18,10 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, named
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.commands import Command
 from pvefleet.engine.detached import watch_queue
-from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step, Traits
+from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.base import QUORUM

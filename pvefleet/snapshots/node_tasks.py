@@ -8,7 +8,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
-from pvefleet.engine.procedure import UNLIMITED, Command
+from pvefleet.engine.commands import UNLIMITED, Command
 from pvefleet.facts.guests.replication import LOGS
 from pvefleet.guests.locks.removal import CONFIG_DIRECTORIES, UNLOCK_SCRIPT
 from pvefleet.guests.steps.guest_lanes import PROGRAMS, PlacedGuest

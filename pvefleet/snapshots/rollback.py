@@ -21,8 +21,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
+from pvefleet.engine.commands import REFUSED, UNLIMITED, Command
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import REFUSED, UNLIMITED, Command, Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Confirmation, Procedure, Traits
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts

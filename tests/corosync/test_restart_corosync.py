@@ -14,7 +14,7 @@ from pvefleet.corosync.restart_corosync import RestartCorosync, RestartPremise
 from pvefleet.engine import journal_copies, lease, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.poller import Poller
-from pvefleet.engine.procedure import Lane
+from pvefleet.engine.steps import Lane
 from tests.support import interrupted_runs, kill_sweep
 from tests.support.in_memory.call import Call
 from tests.support.in_memory.node import NOW, WorldNode

@@ -22,7 +22,8 @@ from lab.cli import ns as lab
 from pvefleet.app.program import NodeProgram
 from pvefleet.app.ssh_program import SshProgram
 from pvefleet.core import advice
-from pvefleet.engine.procedure import Procedure, Step, Traits
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.steps import Step
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from tests.support.outcomes import advice_after_success

@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet.cluster.runs.detached_tasks import is_not_running, not_failed
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import REFUSED, Command
+from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs import detached as facts
 from pvefleet.facts.runs.detached import FOLDER, TASKS, DetachedTask

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
-from pvefleet.engine.procedure import Command, Lane, Step
+from pvefleet.engine.commands import Command
 from pvefleet.engine.state_machine import (
     Act,
     Failed,
@@ -22,6 +22,7 @@ from pvefleet.engine.state_machine import (
     Stopped,
     drive_lane,
 )
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.runs.report import RunState
+from pvefleet.engine.commands import REFUSED, Command, Queued
 from pvefleet.engine.guard import (
     BASE,
     CLUSTER_LOCK,
@@ -29,7 +30,6 @@ from pvefleet.engine.guard import (
     split_step_output,
 )
 from pvefleet.engine.journal import Entry
-from pvefleet.engine.procedure import REFUSED, Command, Queued
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 
 pytestmark = pytest.mark.clocked

@@ -16,10 +16,12 @@ from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.core.finding import Finding
 from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import MAX_KEPT_RUNS
 from pvefleet.engine.journal import Entry
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits, Use
+from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.state_machine import Phase
+from pvefleet.engine.steps import Lane, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from tests.support.in_memory.call import Call

@@ -15,7 +15,9 @@ from pvefleet.core.advice import remark, suggest
 from pvefleet.core.errors import ExitCode, LocalFailure
 from pvefleet.core.finding import Finding
 from pvefleet.engine import journal_copies, planning, runs
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.commands import Command
+from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from tests.support.in_memory.stage import Stage

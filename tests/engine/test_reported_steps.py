@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from pvefleet.engine.journal import Entry
-from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.run_report import reported_steps
 from pvefleet.engine.state_machine import Phase
+from pvefleet.engine.steps import Lane, Step
 
 CLEAR = Step(id="clear", title="clear what is left", gate=(), act=(), done=(), timeout=1.0, is_cleanup=True)
 JOIN = Step(id="join", title="join", gate=(), act=(), done=(), timeout=1.0)

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from pvefleet.cluster.verdict import unmet
-from pvefleet.engine.procedure import Step
 from pvefleet.engine.settling import Settling
+from pvefleet.engine.steps import Step
 from tests.support.in_memory.world import World
 
 STEP = Step(id="a", title="a", gate=(), act=(), done=(), timeout=100.0)

@@ -11,11 +11,12 @@ import pytest
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.node import Node
 from pvefleet.engine import lease, runs, step_execution
+from pvefleet.engine.commands import Command
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import Lease
-from pvefleet.engine.procedure import Command, Lane, Step
 from pvefleet.engine.state_machine import Failed, NotRun
 from pvefleet.engine.step_execution import StepExecution
+from pvefleet.engine.steps import Lane, Step
 from tests.gates.scenarios import SCENARIOS
 from tests.support.in_memory.call import Call, Interrupted
 from tests.support.in_memory.stage import Stage

@@ -10,9 +10,10 @@ import pytest
 from parsers import guest_conf
 from pvefleet.cluster.guest_identity import identity_of, is_same_guest
 from pvefleet.cluster.verdict import first_unmet
+from pvefleet.engine.commands import Command
 from pvefleet.engine.identity_gates import ExpectedObjects, with_identity_gates
 from pvefleet.engine.object_states import observe_objects, targets_of
-from pvefleet.engine.procedure import Command, Lane, Step
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from tests.gates.capture import check_name

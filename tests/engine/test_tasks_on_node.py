@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.engine import queued_tasks, tasks_on_node
+from pvefleet.engine.commands import REFUSED, UNLIMITED, Command, Queued
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.guard import BASE, split_step_output
-from pvefleet.engine.procedure import REFUSED, UNLIMITED, Command, Queued
 from pvefleet.facts.runs import detached as facts
 from pvefleet.facts.runs.detached import FOLDER, DetachedTask
 from pvefleet.facts.sources import Answer, Answers

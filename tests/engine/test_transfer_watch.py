@@ -12,9 +12,10 @@ import pytest
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import unmet
 from pvefleet.engine import planning, runs
-from pvefleet.engine.procedure import UNLIMITED, Step
+from pvefleet.engine.commands import UNLIMITED
 from pvefleet.engine.settling import wait_state
 from pvefleet.engine.state_machine import Settle
+from pvefleet.engine.steps import Step
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers, TransferWatch, migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS, TransferKind

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from pvefleet.engine import guard
+from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import GuardStatus, StepCommands
-from pvefleet.engine.procedure import Command
 from pvefleet.facts.runs.held_run import SOURCES as HELD_RUN
 from pvefleet.facts.runs.held_run import VOID_LEASE
 from pvefleet.facts.runs.storage import RUN_STORAGE

@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import runs
-from pvefleet.engine.procedure import Lane
+from pvefleet.engine.steps import Lane
 from pvefleet.failover.procedure import Failover, Premise
 from tests.support.failover_stage import stage_with_dead_node
 from tests.support.failover_world import make_failover_world

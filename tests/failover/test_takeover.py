@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from pvefleet.engine.procedure import REFUSED
+from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.runs.detached import TASKS

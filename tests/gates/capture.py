@@ -16,8 +16,8 @@ from pvefleet.engine import journal_copies, planning, runs, scheduler
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.journal import last_epoch
-from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.state_machine import Act, Effect, History, Observe, Record, drive_lane
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.memberships import EVIDENCE

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets, with_identity_gates
 from pvefleet.engine.object_states import ObjectState, sections_for, state_of
-from pvefleet.engine.procedure import Lane
+from pvefleet.engine.steps import Lane
 from tests.gates.capture import Gate
 
 ANOTHER = ObjectState({"type": "another", "target": "another"})

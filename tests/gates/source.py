@@ -17,8 +17,8 @@ from typing import Any
 
 import pvefleet
 from pvefleet.engine.planning import Planned
-from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.step_guard import with_step_guard
+from pvefleet.engine.steps import Lane, Step
 
 PRODUCT = Path(pvefleet.__file__).parent
 _NOT_GATES = frozenset({"done", "settled", "skip_if", "checks"})

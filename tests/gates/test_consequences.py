@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from tests.gates.scenarios import SCENARIOS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

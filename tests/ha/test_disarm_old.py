@@ -12,7 +12,7 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.pve.ha import HA
 from pvefleet.ha import systemd_services
 from pvefleet.ha.disarm import ArmHa, DisarmHa

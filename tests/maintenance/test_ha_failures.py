@@ -9,7 +9,7 @@ import pytest
 
 from parsers import ha_resources_cfg
 from pvefleet.cluster.runs.report import RunState
-from pvefleet.engine.procedure import REFUSED
+from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.crm_commands import crm_move_command

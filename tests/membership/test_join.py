@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
-from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.membership.join import JoinCluster, Transport
 from pvefleet.membership.join_premise import JoinPremise
 from tests.support import kill_sweep

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.engine.procedure import Command
+from pvefleet.engine.commands import Command
 from pvefleet.membership.join_scripts import authorize_keys, revoke_key
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 

@@ -12,7 +12,7 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage

@@ -12,7 +12,7 @@ import pytest
 
 from pvefleet.cluster.runs.fired_timers import describe_fired_timers
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import REFUSED
+from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.runs.held_run import read_fired_timer
 from pvefleet.membership.reset import start_reset
 from tests.support.waiting import HANG_TIMEOUT_SECONDS

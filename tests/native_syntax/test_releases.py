@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.runbooks.filling import fill_runbook, templates_for
 from pvefleet.runbooks.grammar import parse_runbook
 from pvefleet.runbooks.library_command import SHIPPED

@@ -12,7 +12,8 @@ import pytest
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning, runs
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section

@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 import pytest
 
-from pvefleet.engine.procedure import REFUSED, Command
+from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.facts.guests.replication import LOGS
 from pvefleet.guests.locks.kinds import TASK_LOCKS
 from pvefleet.guests.locks.removal import unlock_command

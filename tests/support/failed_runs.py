@@ -13,8 +13,9 @@ from lab.pve import guest_config
 from lab.pve.ha import section
 from lab.pve.replication import config as replication_config
 from pvefleet.engine import journal_copies
+from pvefleet.engine.commands import Command
 from pvefleet.engine.planning import Planned
-from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.steps import Step
 from tests.gates.capture import Scenario
 from tests.support.native_faults import NativeFault, verb_of
 from tests.support.native_leftovers import LEFTOVERS, Ending, Leftover

@@ -15,7 +15,7 @@ from pvefleet.corosync import rollback_timer
 from pvefleet.corosync.conf_edit import build_edits
 from pvefleet.corosync.link_edit import with_link, without_link
 from pvefleet.corosync.write_conf import ConfChangePremise, conf_change_steps, digest
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from tests.support.corosync_lab import (
     all_nodes_quorate,
     command_output,

@@ -40,9 +40,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning
+from pvefleet.engine.commands import Command
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Command, Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS

@@ -21,9 +21,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import NOT_STORED
+from pvefleet.engine.commands import Command
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Command, Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pvefleet.engine.procedure import REFUSED, Command
+from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.facts.guests.configs import LIVE_TASKS
 from pvefleet.guests.inventory import CONSOLE_TASKS
 from pvefleet.guests.steps.guest_lanes import PROGRAMS, PlacedGuest

@@ -12,7 +12,8 @@ from functools import partial
 
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.detached_tasks import task_on
-from pvefleet.engine.procedure import Command, VerboseRetry
+from pvefleet.engine.commands import Command
+from pvefleet.engine.steps import VerboseRetry
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS

@@ -10,7 +10,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, remark
-from pvefleet.engine.procedure import Diagnosis
+from pvefleet.engine.steps import Diagnosis
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.room import ROOM

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from pvefleet.engine.procedure import UNLIMITED, Command, Lane, Queued, Step, Use
+from pvefleet.engine.commands import UNLIMITED, Command, Queued
+from pvefleet.engine.steps import Lane, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.runs.detached import TASKS

@@ -15,7 +15,7 @@ from pvefleet.cluster.verdict import MET, Blocker, Check, Verdict, blocked, unme
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Diagnosis, Step
+from pvefleet.engine.steps import Diagnosis, Step
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS

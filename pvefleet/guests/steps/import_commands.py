@@ -16,7 +16,7 @@ from pvefleet.facts.guests.pending_imports import LIST_PROCESSES, PROGRAM_PREFIX
 from pvefleet.node_runtime.scripts import shell_script
 
 if TYPE_CHECKING:
-    from pvefleet.engine.procedure import Command
+    from pvefleet.engine.commands import Command
 
 _WAIT_SECONDS = 60
 _END_IMPORTS = shell_script(
@@ -27,7 +27,7 @@ _END_IMPORTS = shell_script(
 def end_imports_command(node: str, vmids: Sequence[int], datasets: Sequence[str]) -> Command:
     """Return the command that ends the imports of these guests and the receives into *datasets*, and waits for that."""
     # cluster.status imports this module, but does not pay for loading the engine.
-    from pvefleet.engine.procedure import Command
+    from pvefleet.engine.commands import Command
 
     argv = ("/bin/sh", "-c", _END_IMPORTS, "pvefleet-end-imports", import_pattern(vmids), *datasets)
     return Command(

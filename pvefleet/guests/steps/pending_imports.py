@@ -27,7 +27,7 @@ from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.import_commands import end_imports_lines
 
 if TYPE_CHECKING:
-    from pvefleet.engine.procedure import Step
+    from pvefleet.engine.steps import Step
 
 Place = tuple[str, int]
 """A node and a VMID."""

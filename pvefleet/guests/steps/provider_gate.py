@@ -12,7 +12,7 @@ from functools import partial
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.engine.procedure import Step
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Access
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA

@@ -15,7 +15,8 @@ from functools import partial
 
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import Check
-from pvefleet.engine.procedure import Command, Queued, Step
+from pvefleet.engine.commands import Command, Queued
+from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Access, Target, guest_targets
 from pvefleet.facts.guests.configs import LIVE_TASKS
 from pvefleet.facts.guests.listing import GUESTS

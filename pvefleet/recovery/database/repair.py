@@ -19,9 +19,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
+from pvefleet.engine.commands import Command
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Command, Confirmation, Lane, NothingToDo, Procedure, Secrets, Step, Traits
+from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Secrets, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseCopy
 from pvefleet.facts.database.check_program import REPAIRS

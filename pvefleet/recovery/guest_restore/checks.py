@@ -18,7 +18,7 @@ from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.copy_progress import describe_progress
 from pvefleet.core.failure_reason import is_archive_damage
-from pvefleet.engine.procedure import REFUSED
+from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.observation import ProblemKind

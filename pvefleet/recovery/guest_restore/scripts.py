@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from pvefleet.engine.attempts import RECORD_FUNCTION
-from pvefleet.engine.procedure import REFUSED, UNLIMITED, Command, Queued
+from pvefleet.engine.commands import REFUSED, UNLIMITED, Command, Queued
 from pvefleet.facts.backup.archive_configs import DiskContent
 from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES

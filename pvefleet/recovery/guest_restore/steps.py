@@ -11,7 +11,8 @@ from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, is_blocked
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import Command, Lane, Queued, Step, Use
+from pvefleet.engine.commands import Command, Queued
+from pvefleet.engine.steps import Lane, Step, Use
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers
 from pvefleet.facts.backup.takeovers import TAKEOVERS

@@ -14,7 +14,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
-from pvefleet.engine.procedure import Command
+from pvefleet.engine.commands import Command
 from pvefleet.facts.backup.archive_configs import ArchiveDisk
 from pvefleet.facts.backup.takeovers import DIRECTORY, Takeover
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -16,7 +16,8 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.formatting import duration, listed, named, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Traits, Use
+from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
+from pvefleet.engine.steps import Lane, Step, Use
 from pvefleet.facts.backup.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS

@@ -10,7 +10,8 @@ from pvefleet.cluster.runs.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.copy_progress import describe_progress
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.steps import Step
 from pvefleet.facts.backup.trials import (
     ACTIVE_RESTORE_TEST,
     FOLDER,

@@ -10,7 +10,8 @@ from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.target_only import target_only_data, unavailable_for_guest
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
-from pvefleet.engine.procedure import Command, Lane, Step
+from pvefleet.engine.commands import Command
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.engine.targets import guests_of_jobs
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS

@@ -13,7 +13,8 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, fi
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Lane, Step
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.steps import Lane, Step
 from pvefleet.facts.backup.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.held import HELD_GUESTS

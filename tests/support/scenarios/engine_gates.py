@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.engine import planning, runs
-from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.steps import Lane, Step
 from tests.support.gates import check_name
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
