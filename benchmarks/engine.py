@@ -22,10 +22,11 @@ from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.engine import journal, journal_copies, planning, runs
 from pvefleet.engine.commands import Command
 from pvefleet.engine.journal import Entry, Header
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import Phase
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.corosync import COROSYNC
@@ -234,7 +235,7 @@ class _Steps(Procedure[_Premise]):
         def has_acted(_: ClusterFacts) -> Verdict:
             return MET if cluster.acted >= number else unmet("not yet")
 
-        return Step(
+        return ActionStep(
             id=f"step/{number}",
             title=f"step {number}",
             reads=frozenset(),

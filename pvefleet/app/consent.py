@@ -17,9 +17,9 @@ from pvefleet.core.confirmation import same_confirmation
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import in_parentheses
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.lanes import Lane, actions_of
 from pvefleet.engine.procedure import Secrets
 from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.steps import Lane
 from pvefleet.findings.catalogue import CATALOGUE, kind_by_code
 from pvefleet.fleet.environment import Environment
 from pvefleet.views.present import present_plan
@@ -62,7 +62,7 @@ class SecretSource:
 def collect_secrets(context: RunContext, lanes: Sequence[Lane]) -> None:
     """Ask for all secrets that the commands of *lanes* need, so that no prompt appears during the run."""
     for name in dict.fromkeys(
-        command.stdin_prompt for lane in lanes for step in lane.steps for command in step.act if command.stdin_prompt
+        command.stdin_prompt for step in actions_of(lanes) for command in step.act if command.stdin_prompt
     ):
         context.read_secret(name)
 

@@ -17,11 +17,12 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import run_report, runs
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.engine.lanes import Lane, steps_of
 from pvefleet.engine.object_states import targets_of
 from pvefleet.engine.planning import Planned
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.review import Review
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.steps import DecisionStep, VerificationStep
 from pvefleet.engine.targets import Access
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.views.present import present_note
@@ -53,13 +54,14 @@ def retry_run(
             return report
         # The review knows which steps were completed manually.
         lanes = review.lanes
-    unfinished = [step for lane in lanes for step in lane.steps if step.id not in progress.ended]
-    to_check = [step for step in unfinished if step.id in progress.acted or not step.act]
+    with_goal = (step for step in steps_of(lanes) if not isinstance(step, DecisionStep))
+    unfinished = [step for step in with_goal if step.id not in progress.ended]
+    to_check = [step for step in unfinished if step.id in progress.acted or isinstance(step, VerificationStep)]
     facts = run_context_for(fleet, procedure=procedure).observe(
         procedure.reads.union(*(step.reads for step in to_check))
     )
     for step in to_check:
-        verdict = first_unmet(step.done + step.settled, facts)
+        verdict = first_unmet(step.goal, facts)
         if not verdict.met:
             raise Refused(
                 f"run {header.id} has no command left to run, and its step '{step.title}' still fails: {verdict.why}",

@@ -40,6 +40,7 @@ from pvefleet.engine.fired_timer_report import with_fired_timers, without_fired_
 from pvefleet.engine.journal import Header, last_epoch, step_history
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
+from pvefleet.engine.lanes import actions_of
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 from pvefleet.evidence.statement_journal import read_standing_statements
@@ -487,7 +488,7 @@ def accept_late_risks(
     accepts = parse_accepts(values)
     findings = list(procedure.late_findings(context.observe(procedure.reads)))
     lanes = runs.lanes_of(header, procedure) if header else ()
-    for gain in dict.fromkeys(step.gives_quorum for lane in lanes for step in lane.steps if step.gives_quorum):
+    for gain in dict.fromkeys(step.gives_quorum for step in actions_of(lanes) if step.gives_quorum):
         findings += gain.findings(quorum_gains.observe_for(gain, context.observe))
     assessment = assess_risks(findings, accepts)
     require_valid_accepts(assessment)

@@ -10,8 +10,8 @@ from pvefleet.core.errors import NotUnderstood, Refused
 from pvefleet.engine import run_report, runs
 from pvefleet.engine.codec import BadJournal
 from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane
 
 
 def stored_procedure(known: KnownRun) -> Procedure[Any]:

@@ -21,8 +21,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Secrets, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.acme import ACME, AcmeFacts
 from pvefleet.facts.pve.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
@@ -118,7 +119,7 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
             act = Command(premise.node, argv, _COMMAND_TIMEOUT, note=" ".join(plain), stdin_prompt=_EAB)
         else:
             act = Command(premise.node, plain, _COMMAND_TIMEOUT, b"y\n")
-        step = Step(
+        step = ActionStep(
             id=f"register/{self.account}",
             title=f"register ACME account {self.account} at {self.directory} and accept the CA's terms of service",
             reads=_READS,
@@ -170,7 +171,7 @@ class AddAcmePlugin(Procedure[AcmeNode]):
         gate = (partial(cluster_health.is_pmxcfs_writable, node=premise.node),)
         add = ("/bin/sh", "-c", _ADD, "pvefleet-acme", self.plugin, self.api, str(self.delay))
         note = f"pvenode acme plugin add dns {self.plugin} --api {self.api} --data FILE --validation-delay {self.delay}"
-        step = Step(
+        step = ActionStep(
             id=f"plugin/{self.plugin}",
             title=f"add ACME plugin {self.plugin} for DNS challenges with the DNS API {self.api}",
             reads=_READS,
@@ -179,14 +180,18 @@ class AddAcmePlugin(Procedure[AcmeNode]):
             done=(partial(acme.has_plugin, node=premise.node, plugin=self.plugin),),
             timeout=_STEP_TIMEOUT,
             atomic=True,
-            undo=Step(
-                id=f"no-plugin/{self.plugin}",
-                title=f"remove ACME plugin {self.plugin}",
-                reads=_READS,
-                gate=gate,
-                act=(Command(premise.node, ("pvenode", "acme", "plugin", "remove", self.plugin), _COMMAND_TIMEOUT),),
-                done=(partial(acme.plugin_is_absent, node=premise.node, plugin=self.plugin),),
-                timeout=_STEP_TIMEOUT,
+            revert=Revert.on_undo(
+                ActionStep(
+                    id=f"no-plugin/{self.plugin}",
+                    title=f"remove ACME plugin {self.plugin}",
+                    reads=_READS,
+                    gate=gate,
+                    act=(
+                        Command(premise.node, ("pvenode", "acme", "plugin", "remove", self.plugin), _COMMAND_TIMEOUT),
+                    ),
+                    done=(partial(acme.plugin_is_absent, node=premise.node, plugin=self.plugin),),
+                    timeout=_STEP_TIMEOUT,
+                )
             ),
         )
         yield Lane((step,))
@@ -251,7 +256,7 @@ class OrderCertificate(Procedure[OrderPremise]):
         config = AcmeFacts(wanted)
         writable = partial(cluster_health.is_pmxcfs_writable, node=self.node)
         can_order = partial(acme.can_order, node=self.node, account=config.account, domains=config.domains)
-        settings = Step(
+        settings = ActionStep(
             id=f"settings/{self.node}",
             title=f"configure the ACME account and domains of {self.node}: {', '.join(wanted.values())}",
             reads=_READS,
@@ -259,18 +264,20 @@ class OrderCertificate(Procedure[OrderPremise]):
             act=(_configure(self.node, premise.settings, wanted),),
             done=(partial(acme.has_acme_settings, node=self.node, settings=wanted),),
             timeout=_STEP_TIMEOUT,
-            undo=Step(
-                id=f"settings-back/{self.node}",
-                title=f"restore the previous ACME settings of {self.node}",
-                reads=_READS,
-                gate=(writable,),
-                act=(_configure(self.node, wanted, premise.settings),),
-                done=(partial(acme.has_acme_settings, node=self.node, settings=premise.settings),),
-                timeout=_STEP_TIMEOUT,
+            revert=Revert.on_undo(
+                ActionStep(
+                    id=f"settings-back/{self.node}",
+                    title=f"restore the previous ACME settings of {self.node}",
+                    reads=_READS,
+                    gate=(writable,),
+                    act=(_configure(self.node, wanted, premise.settings),),
+                    done=(partial(acme.has_acme_settings, node=self.node, settings=premise.settings),),
+                    timeout=_STEP_TIMEOUT,
+                )
             ),
         )
         command = ("pvenode", "acme", "cert", "order", "--force", "1")
-        order = Step(
+        order = ActionStep(
             id=f"order/{self.node}",
             title=f"order the ACME certificate and install it on {self.node}",
             reads=self.reads,
@@ -288,7 +295,7 @@ class OrderCertificate(Procedure[OrderPremise]):
             timeout=_ORDER_SECONDS,
             expects=expected_findings.certificate_change(self.node),
             atomic=True,
-            undo=custom_certificate.restore_certificate_step(self.node, premise.certificate),
+            revert=Revert.on_undo(custom_certificate.restore_certificate_step(self.node, premise.certificate)),
         )
         yield Lane((settings, order))
 

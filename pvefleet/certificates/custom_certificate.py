@@ -15,8 +15,9 @@ from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
 from pvefleet.engine import backup_on_node, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Secrets, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.facts.section import Section
@@ -69,7 +70,7 @@ def current_fingerprint(facts: ClusterFacts, node: str) -> str:
     return checks.require_fingerprint(facts, node, CUSTOM_CERTIFICATE)
 
 
-def restore_certificate_step(node: str, before: str) -> Step:
+def restore_certificate_step(node: str, before: str) -> ActionStep:
     """Return the step that restores the custom certificate *before* from the node's backup; empty removes it."""
     command = Command(
         node,
@@ -81,10 +82,10 @@ def restore_certificate_step(node: str, before: str) -> Step:
     return _serve_step(f"put-back/{node}", f"restore the previous certificate on {node}", command, wanted=before)
 
 
-def _serve_step(step: str, title: str, command: Command, *, wanted: str, undo: Step | None = None) -> Step:
+def _serve_step(step: str, title: str, command: Command, *, wanted: str, undo: ActionStep | None = None) -> ActionStep:
     """Return a step that makes pveproxy serve the custom certificate *wanted*, or the node certificate if empty."""
     node = command.node
-    return Step(
+    return ActionStep(
         id=step,
         title=title,
         reads=_READS,
@@ -94,7 +95,7 @@ def _serve_step(step: str, title: str, command: Command, *, wanted: str, undo: S
         settled=(partial(checks.proxy_serves_certificate, node=node),),
         timeout=20.0,
         expects=expected_findings.certificate_change(node),
-        undo=undo,
+        revert=Revert.on_undo(undo) if undo else None,
     )
 
 

@@ -18,9 +18,10 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import named
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane, Remedy, Step
+from pvefleet.engine.steps import ActionStep, Remedy
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.certificates import CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
@@ -88,9 +89,9 @@ class RenewCertificates(Procedure[RenewalPremise]):
         steps = [self._renew_step(name, since, premise) for name, since in premise.before.items()]
         yield Lane((self._new_ca_step(premise), *steps) if self.authority else tuple(steps))
 
-    def _new_ca_step(self, premise: RenewalPremise) -> Step:
+    def _new_ca_step(self, premise: RenewalPremise) -> ActionStep:
         first = next(iter(premise.before))
-        return Step(
+        return ActionStep(
             id="authority",
             title="create a new cluster CA",
             reads=self.reads,
@@ -104,13 +105,13 @@ class RenewCertificates(Procedure[RenewalPremise]):
             expects=expected_findings.NEW_CA,
         )
 
-    def _renew_step(self, node: str, since: str, premise: RenewalPremise) -> Step:
+    def _renew_step(self, node: str, since: str, premise: RenewalPremise) -> ActionStep:
         gate = [partial(cluster_health.is_pmxcfs_writable, node=node), partial(checks.ca_can_sign, node=node)]
         if self.authority:
             gate.append(
                 partial(checks.certificate_was_replaced, node=node, path=CA_CERTIFICATE, since=premise.authority)
             )
-        return Step(
+        return ActionStep(
             id=f"renew/{node}",
             title=f"renew the certificate of {node}",
             reads=self.reads,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from pvefleet.core.advice import Fix
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -66,6 +67,12 @@ MET = Verdict(True)
 
 Check = Callable[[ClusterFacts], Verdict]
 """A pure function that evaluates one condition on the facts. Data that could not be read never meets a condition."""
+
+
+class CheckWrapper(Protocol):
+    """A check that evaluates other *checks*, and may pass although they fail."""
+
+    def __call__(self, facts: ClusterFacts, /, *, checks: tuple[Check, ...]) -> Verdict: ...
 
 
 def unmet(why: str) -> Verdict:

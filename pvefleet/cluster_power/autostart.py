@@ -7,7 +7,6 @@ While HA ignores its resources, a node starts every guest that has ``onboot: 1``
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
@@ -18,7 +17,7 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.formatting import listed
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
@@ -84,17 +83,16 @@ def _obstacle(facts: ClusterFacts, guest: Guest) -> str:
     return cluster_health.is_pmxcfs_writable(facts, node=guest.node).why
 
 
-def clear_step(guests: Sequence[ClusterGuest]) -> Step:
+def clear_step(guests: Sequence[ClusterGuest]) -> ActionStep:
     """Return the step that clears ``onboot``. Its undo restores the option."""
     commands = tuple(
         Command(guest.node, (PROGRAMS[guest.type], "set", str(guest.vmid), "--onboot", "0"), _COMMAND_TIMEOUT)
         for guest in guests
     )
-    step = _step("onboot/clear", "clear", guests, commands, onboot=False)
-    return replace(step, undo=restore_step(guests), temporary=True)
+    return _step("onboot/clear", "clear", guests, commands, onboot=False, revert=Revert.on_abort(restore_step(guests)))
 
 
-def restore_step(guests: Sequence[ClusterGuest]) -> Step:
+def restore_step(guests: Sequence[ClusterGuest]) -> ActionStep:
     """Return the step that sets ``onboot: 1`` again, once each guest's node has finished booting."""
     commands = tuple(
         Command(
@@ -105,12 +103,21 @@ def restore_step(guests: Sequence[ClusterGuest]) -> Step:
         )
         for guest in guests
     )
-    return replace(_step("onboot/restore", "restore", guests, commands, onboot=True), atomic=True)
+    return _step("onboot/restore", "restore", guests, commands, onboot=True, atomic=True)
 
 
-def _step(id: str, verb: str, guests: Sequence[ClusterGuest], commands: tuple[Command, ...], *, onboot: bool) -> Step:
+def _step(
+    id: str,
+    verb: str,
+    guests: Sequence[ClusterGuest],
+    commands: tuple[Command, ...],
+    *,
+    onboot: bool,
+    revert: Revert | None = None,
+    atomic: bool = False,
+) -> ActionStep:
     names = [f"{TYPE_LABELS[guest.type]} {guest.vmid}" for guest in guests]
-    return Step(
+    return ActionStep(
         id=id,
         title=f"{verb} onboot of {listed(names)}, which HA keeps stopped",
         reads=frozenset({GUEST_CONFIGS}),
@@ -120,6 +127,8 @@ def _step(id: str, verb: str, guests: Sequence[ClusterGuest], commands: tuple[Co
         act=commands,
         done=(partial(_has_onboot, vmids=tuple(guest.vmid for guest in guests), onboot=onboot),),
         timeout=_COMMAND_TIMEOUT,
+        revert=revert,
+        atomic=atomic,
     )
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
@@ -17,12 +16,13 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE, CLUSTER_LOCK
 from pvefleet.engine.journal import Entry
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert, VerificationStep
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
-from pvefleet.guests.steps import start_stop
+from pvefleet.guests.steps import guest_state, start_stop
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.maintenance import node_outage
 
 OFF_READS = frozenset({GUESTS, HA, GUEST_MARKS})
@@ -51,18 +51,20 @@ echo '{_END}' | sed "s/AT/$(date -u +%FT%TZ)/" >>"{BASE}/runs/$run/journal"
 """
 
 
-def shutdown_step(group: StartGroup, boots: BootIds, *, force: bool, gate: Sequence[Check], key: str) -> Step:
-    """Return the step that shuts a group down. Its undo starts the group again.
+def shutdown_step(
+    group: StartGroup, boots: BootIds, *, force: bool, gate: Sequence[Check], undo: ActionStep
+) -> ActionStep:
+    """Return the step that shuts a group down.
 
     Args:
         group: the guests.
         boots: each node's boot ID.
         force: stop a guest that does not shut down within its timeout.
         gate: additional gates.
-        key: distinguishes the tasks of the undo from those of other runs.
+        undo: the step that starts the group again.
     """
     guests = group.guests
-    step = start_stop.stop_step(
+    return start_stop.stop_step(
         {_place(guest): guest.startup.shutdown_timeout for guest in guests},
         id=f"down/{group_name(group)}",
         title=f"shut down {_shown(group)}",
@@ -70,23 +72,33 @@ def shutdown_step(group: StartGroup, boots: BootIds, *, force: bool, gate: Seque
         gate=gate,
         force=force,
         done=(partial(cluster_checks.guests_are_off, guests=guests, boots=boots),),
+        parallel=True,
+        revert=Revert.on_abort(undo),
     )
-    return replace(step, parallel=True, undo=start_step(group, key=key), temporary=True)
 
 
-def start_step(group: StartGroup, *, key: str, last: bool = False) -> Step:
+def start_step(
+    group: StartGroup,
+    *,
+    key: str,
+    last: bool = False,
+    before: Sequence[Command] = (),
+    promises: Sequence[GuestPromise] = (),
+) -> ActionStep:
     """Return the step that starts a group. A guest that fails to start does not block the others.
 
     Args:
         group: the guests.
         key: distinguishes the step's tasks from those of other runs.
         last: no group follows, so the ``up=`` delay is skipped.
+        before: commands that run first.
+        promises: what must hold at the end of the step.
     """
     guests = group.guests
     starts = tuple(
         start_stop.start_after_boot(_place(guest), task=cluster_checks.start_task_name(guest, key)) for guest in guests
     )
-    step = start_stop.start_step(
+    return start_stop.start_step(
         starts,
         id=f"up/{group_name(group)}",
         title=f"start {_shown(group)}",
@@ -94,14 +106,14 @@ def start_step(group: StartGroup, *, key: str, last: bool = False) -> Step:
             partial(cluster_checks.all_nodes_respond, nodes=sorted({guest.node for guest in guests})),
             partial(cluster_checks.unmoved_guests_run_nowhere_else, starts=starts),
         ),
+        reads=guest_state.reads_for(promises),
+        before=before,
         check_other_nodes=False,
         check_earlier_tasks=False,
         done=(partial(cluster_checks.started_or_failed, guests=guests, key=key),),
-    )
-    return replace(
-        step,
+        settled=guest_state.promise_checks(promises),
         parallel=True,
-        timeout=start_stop.BOOT_TIMEOUT + step.timeout,
+        timeout=start_stop.BOOT_TIMEOUT + start_stop.start_timeout(starts),
         stable_for=0.0 if last else float(group.delay),
         atomic=True,
     )
@@ -115,27 +127,26 @@ def _place(guest: ClusterGuest) -> PlacedGuest:
     return PlacedGuest(guest.vmid, guest.type, guest.node)
 
 
-def idle_step(boots: BootIds) -> Step:
+def idle_step(boots: BootIds) -> VerificationStep:
     """Return the final check of all nodes. After it, an unresponsive node may be one that this run has powered off."""
     idle = (
         partial(cluster_checks.all_nodes_respond, nodes=tuple(boots)),
         partial(cluster_checks.nothing_runs, nodes=tuple(boots), boots=boots),
         cluster_checks.watchdogs_released,
     )
-    return Step(
+    return VerificationStep(
         id="idle",
         title="verify that all nodes are reachable and no guest or task is running",
         reads=OFF_READS,
         gate=idle,
         gate_timeout=_TASK_WAIT_SECONDS,
-        act=(),
         done=idle,
         timeout=_TIMEOUT,
-        trust_journal=True,
+        on_resume=OnResume.TRUST_JOURNAL,
     )
 
 
-def power_off_step(name: str, nodes: Sequence[str], still_on: Sequence[str], boots: BootIds) -> Step:
+def power_off_step(name: str, nodes: Sequence[str], still_on: Sequence[str], boots: BootIds) -> ActionStep:
     """Return the step that powers off *nodes* in parallel.
 
     Args:
@@ -148,7 +159,7 @@ def power_off_step(name: str, nodes: Sequence[str], still_on: Sequence[str], boo
     all_respond = (partial(cluster_checks.all_nodes_respond, nodes=stay),) if len(still_on) == len(boots) else ()
     note = "record the end of the run in its journal"
     end = Command(nodes[-1], ("/bin/sh", "-c", _CLOSE, "pvefleet-close"), _SECONDS, note=note)
-    return Step(
+    return ActionStep(
         id=f"off/{name}",
         title=f"power off {listed(nodes)}",
         reads=OFF_READS,
@@ -171,17 +182,14 @@ def power_off_step(name: str, nodes: Sequence[str], still_on: Sequence[str], boo
     )
 
 
-def wait_for_cluster_step(excluded: Sequence[str]) -> Step:
+def wait_for_cluster_step(excluded: Sequence[str]) -> VerificationStep:
     """Return the step that waits until all nodes except *excluded* are connected members with a writable /etc/pve."""
-    return Step(
+    return VerificationStep(
         id="together",
         title="wait for quorum, the corosync links and a writable /etc/pve",
-        gate=(),
-        act=(),
         done=(partial(cluster_checks.cluster_has_formed, except_nodes=excluded),),
         steady=cluster_health.ring_ids,
         timeout=_TIMEOUT,
         expects=expected_findings.CLUSTER_START,
         stable_for=_STABLE_SECONDS,
-        atomic=True,
     )

@@ -9,7 +9,7 @@ from functools import partial
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.formatting import listed
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import STORAGES
@@ -51,17 +51,14 @@ def providing_nodes(facts: ClusterFacts) -> set[str]:
     return {provider.node for provider in current_providers(facts).storages.values() if provider.vmid is None}
 
 
-def wait_for_storages_step(level: int, storages: Sequence[str]) -> Step:
+def wait_for_storages_step(level: int, storages: Sequence[str]) -> VerificationStep:
     """Return the step that waits until the providers of one *level* have booted and serve their *storages*."""
-    return Step(
+    return VerificationStep(
         id=f"storages/{level}",
         title=f"wait for storage {listed(storages)} to become active",
         reads=frozenset({STORAGES}),
-        gate=(),
-        act=(),
         done=(partial(_are_active, names=tuple(storages)),),
         timeout=_STORAGE_TIMEOUT,
-        atomic=True,
     )
 
 

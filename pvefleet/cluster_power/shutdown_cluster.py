@@ -23,10 +23,11 @@ from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert, Step, StepWithGoal
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -47,7 +48,6 @@ from pvefleet.findings.site import (
 from pvefleet.guests.inventory import CONSOLE_TASKS, Guest, guest_inventory
 from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.startup import startup_of
-from pvefleet.guests.steps import guest_state
 from pvefleet.guests.steps.downtime import impact_line
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import disarm_steps
@@ -255,38 +255,45 @@ class ShutdownCluster(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: HA, the guests in the reverse of their startup order, the nodes."""
-        onboot = [_done_once_off(autostart.clear_step(premise.kept_off), premise)] if premise.kept_off else []
         started = tuple(guest for guest in premise.guests if guest.ha is None or guest.ha.state == STARTED)
-        mark = shutdown_marker.mark_step(tuple(premise.boots), started, auto_start=self.auto_start)
-        guests = tuple(self._guests(premise))
-        if guests and not premise.through:
-            # A plan checks only the gate of its first step.
-            mark = replace(mark, gate=guests[0].gate, reads=mark.reads | guests[0].reads)
-            # The undo of the marker is skipped if a guest has failed to start, and then verifies nothing.
-            guests = (_with_verified_undo(guests[0], started), *guests[1:])
-        prepare = (*self._ha(premise), *([_done_once_off(mark, premise)] if premise.marks_nodes else []))
-        first, *rest = (*prepare, *guests, *onboot, *self._ceph(premise), *self._off(premise))
-        # An undo ends with the first step.
-        yield Lane((_with_verified_undo(first, started), *rest))
-
-    def _ha(self, premise: Premise) -> Iterator[Step]:
+        # An undo ends with the first steps, and verifies there that the guests run again. Without HA, the undo of the
+        # first group does that too, because the undo of the marker is skipped if a guest has failed to start.
+        promises = [GuestPromise(guest.vmid, guest.type, True) for guest in started]
+        guests = tuple(self._guests(premise, () if premise.through else promises))
+        steps: list[Step] = []
         if premise.through:
-            back = disarm_steps.arm_step(premise.through, start_services_on=premise.services)
-            step = _disarm_step(premise)
-            yield _done_once_off(replace(step, temporary=True, undo=back), premise)
+            arm = disarm_steps.arm_step(premise.through, start_services_on=premise.services, promises=promises)
+            steps.append(_done_once_off(_disarm_step(premise, Revert.on_abort(arm)), premise))
+        if premise.marks_nodes:
+            mark = partial(shutdown_marker.mark_step, tuple(premise.boots), started, auto_start=self.auto_start)
+            if guests and not premise.through:
+                # A plan checks only the gate of its first step.
+                steps.append(
+                    _done_once_off(mark(gate=guests[0].gate, reads=guests[0].reads, promises=promises), premise)
+                )
+            else:
+                steps.append(_done_once_off(mark(), premise))
+        steps += guests
+        if premise.kept_off:
+            steps.append(_done_once_off(autostart.clear_step(premise.kept_off), premise))
+        yield Lane((*steps, *self._ceph(premise), *self._off(premise)))
 
     def _ceph(self, premise: Premise) -> Iterator[Step]:
         """Yield the step that sets ``noout``, which runs once no guest uses Ceph any more."""
         if premise.ceph is not None and not premise.ceph.noout:
             yield _done_once_off(ceph_steps.noout_step(premise.ceph.through, by=self.name), premise)
 
-    def _guests(self, premise: Premise) -> Iterator[Step]:
+    def _guests(self, premise: Premise, promises: Sequence[GuestPromise]) -> Iterator[ActionStep]:
+        """Yield the shutdown of each group. The undo of the first group verifies *promises*."""
         gate = _disarm_step(premise).done if any(guest.ha for guest in premise.guests) else ()
-        for group in shutdown_groups(premise.guests):
-            step = cluster_steps.shutdown_step(group, premise.boots, force=self.stop_rest, gate=gate, key=self.key)
-            if step.undo and premise.marks_nodes:
-                step = replace(step, undo=shutdown_marker.with_start_marked(step.undo))
-            yield step
+        for number, group in enumerate(shutdown_groups(premise.guests)):
+            undo = cluster_steps.start_step(
+                group,
+                key=self.key,
+                before=shutdown_marker.starting_commands(group.guests) if premise.marks_nodes else (),
+                promises=() if number else promises,
+            )
+            yield cluster_steps.shutdown_step(group, premise.boots, force=self.stop_rest, gate=gate, undo=undo)
 
     def _off(self, premise: Premise) -> Iterator[Step]:
         yield _done_once_off(cluster_steps.idle_step(premise.boots), premise)
@@ -296,22 +303,15 @@ class ShutdownCluster(Procedure[Premise]):
             remaining = [name for name in remaining if name not in turn]
 
 
-def _with_verified_undo(step: Step, guests: Sequence[ClusterGuest]) -> Step:
-    """Return *step* so that its undo verifies that all *guests* run again."""
-    promises = [GuestPromise(guest.vmid, guest.type, True) for guest in guests]
-    return replace(step, undo=step.undo and guest_state.with_verification(step.undo, promises))
-
-
-def _disarm_step(premise: Premise) -> Step:
+def _disarm_step(premise: Premise, revert: Revert | None = None) -> ActionStep:
     return disarm_steps.disarm_step(
-        premise.through, "ignore", stop_services_on=premise.services, offline=premise.offline
+        premise.through, "ignore", stop_services_on=premise.services, offline=premise.offline, revert=revert
     )
 
 
-def _done_once_off(step: Step, premise: Premise) -> Step:
+def _done_once_off(step: StepWithGoal, premise: Premise) -> StepWithGoal:
     """Return *step* so that it counts as done once the first nodes are off."""
-    done = partial(cluster_checks.passes_or_powered_off, checks=step.done, nodes=premise.turns[0], boots=premise.boots)
-    return replace(step, done=(done,))
+    return step.wrap_done(partial(cluster_checks.passes_or_powered_off, nodes=premise.turns[0], boots=premise.boots))
 
 
 def _running(facts: ClusterFacts) -> tuple[Guest, ...]:

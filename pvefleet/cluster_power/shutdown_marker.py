@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.runs.last_shutdown import marked_shutdown, marker_of
-from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.cluster_power.cluster_checks import all_guests_running, all_nodes_respond
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.advice import pvefleet_step
@@ -16,12 +16,14 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.release import VERSION
 from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.agent import black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS, StartState
+from pvefleet.facts.section import Reads
 from pvefleet.findings.site import SITE_AUTO_START_WITHOUT_AGENT
-from pvefleet.guests.steps import start_stop
+from pvefleet.guests.steps import guest_state, start_stop
+from pvefleet.guests.steps.state_deviations import GuestPromise
 
 _SECONDS = 15.0
 _READS = frozenset({LAST_SHUTDOWN})
@@ -66,42 +68,63 @@ def mark_argv(run: str, *, auto_start: bool) -> tuple[str, ...]:
     return ("/bin/sh", "-c", _MARK, "pvefleet-mark", run, StartState.REQUESTED if auto_start else StartState.MANUAL)
 
 
-def mark_step(nodes: Sequence[str], guests: Sequence[ClusterGuest], *, auto_start: bool) -> Step:
-    """Return the step of a shutdown that writes the markers. Its undo withdraws them if the *guests* run again."""
-    withdraw = advance_step("", StartState.DONE, nodes, title="withdraw the record of the shutdown")
-    if guests:
-        withdraw = replace(
-            withdraw,
-            gate_reads=start_stop.READS,
-            data_checks=(partial(_owes_no_start, nodes=nodes, guests=guests),),
-            repair=(pvefleet_step("Start the remaining guests", f"{PROGRAM} cluster.start"),),
-        )
+def mark_step(
+    nodes: Sequence[str],
+    guests: Sequence[ClusterGuest],
+    *,
+    auto_start: bool,
+    gate: Sequence[Check] = (),
+    reads: Reads = frozenset(),
+    promises: Sequence[GuestPromise] = (),
+) -> ActionStep:
+    """Return the step of a shutdown that writes the markers. Its undo withdraws them if the *guests* run again.
+
+    *gate* needs the sections *reads*. The undo also verifies *promises*.
+    """
+    withdraw = advance_step(
+        "", StartState.DONE, nodes, title="withdraw the record of the shutdown", owed=guests, promises=promises
+    )
     title = "record the shutdown on the nodes" + (" and request an automatic start" if auto_start else "")
     argv = mark_argv("", auto_start=auto_start)
-    return Step(
+    return ActionStep(
         id="record",
         title=title,
-        reads=_READS,
-        gate=(),
+        reads=_READS | reads,
+        gate=tuple(gate),
         parallel=True,
         act=tuple(Command(node, argv, _SECONDS, note=f"write {MARKER_FILE}") for node in nodes),
         done=(partial(_are_marked_in_this_boot, nodes=tuple(nodes)),),
         timeout=_SECONDS,
-        undo=withdraw,
-        temporary=True,
+        revert=Revert.on_abort(withdraw),
     )
 
 
-def advance_step(run: str, state: StartState, nodes: Sequence[str], *, title: str) -> Step:
-    """Return the step that sets the markers of the shutdown *run* to *state*."""
-    return Step(
+def advance_step(
+    run: str,
+    state: StartState,
+    nodes: Sequence[str],
+    *,
+    title: str,
+    owed: Sequence[ClusterGuest] = (),
+    promises: Sequence[GuestPromise] = (),
+) -> ActionStep:
+    """Return the step that sets the markers of the shutdown *run* to *state*.
+
+    The step is skipped while one of the *owed* guests is not running, and it verifies *promises*.
+    """
+    start = pvefleet_step("Start the remaining guests", f"{PROGRAM} cluster.start")
+    return ActionStep(
         id=f"record/{state}",
         title=title,
-        reads=_READS,
+        reads=_READS | guest_state.reads_for(promises),
+        gate_reads=start_stop.READS if owed else frozenset(),
         gate=(),
         parallel=True,
         act=_advance_commands(run, state, nodes),
         done=(partial(_have_state, nodes=tuple(nodes), states=(state, StartState.DONE), run=run),),
+        settled=guest_state.promise_checks(promises),
+        data_checks=(partial(_owes_no_start, nodes=nodes, guests=owed),) if owed else (),
+        repair=(start,) if owed else (),
         timeout=_SECONDS,
         atomic=True,
     )
@@ -112,10 +135,9 @@ def _advance_commands(run: str, state: StartState, nodes: Sequence[str]) -> tupl
     return tuple(Command(node, argv, _SECONDS, note=f"update {MARKER_FILE}") for node in nodes)
 
 
-def with_start_marked(start: Step) -> Step:
-    """Return the step of an undo that starts guests, so that the status reports the shutdown if one stays off."""
-    nodes = sorted({command.node for command in start.act})
-    return replace(start, act=(*_advance_commands("", StartState.STARTING, nodes), *start.act))
+def starting_commands(guests: Sequence[ClusterGuest]) -> tuple[Command, ...]:
+    """Return the commands before an undo starts *guests*, so that the status reports the shutdown if one stays off."""
+    return _advance_commands("", StartState.STARTING, sorted({guest.node for guest in guests}))
 
 
 def _owes_no_start(facts: ClusterFacts, *, nodes: Sequence[str], guests: Sequence[ClusterGuest]) -> Verdict:

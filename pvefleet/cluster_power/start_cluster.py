@@ -26,9 +26,10 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
@@ -385,24 +386,21 @@ class StartCluster(Procedure[Premise]):
 
     def _restore_settings(self, premise: Premise) -> Iterator[Step]:
         if premise.ceph is not None:
-            yield replace(ceph_steps.unset_noout_step(premise.ceph.through), atomic=True)
+            yield ceph_steps.unset_noout_step(premise.ceph.through, atomic=True)
         yield from _onboot_steps(premise)
 
     def _ceph(self, premise: Premise) -> Iterator[Step]:
         """Yield the steps that make Ceph usable: wait for its OSDs, and unset ``noout`` if the shutdown has set it."""
         if premise.ceph is None:
             return
-        yield Step(
+        yield VerificationStep(
             id="ceph",
             title="wait for the Ceph monitor quorum and for the OSDs to come up",
             reads=ceph_steps.RECOVERY_READS,
-            gate=(),
-            act=(),
             done=ceph_steps.node_return_checks(premise.ceph),
             timeout=_CEPH_TIMEOUT,
-            atomic=True,
         )
-        yield replace(ceph_steps.unset_noout_step(premise.ceph.through), atomic=True)
+        yield ceph_steps.unset_noout_step(premise.ceph.through, atomic=True)
 
     def _start_guests(self, premise: Premise) -> Iterator[Step]:
         """Yield a step for each group. After each level of providers, wait for their storages."""
@@ -427,24 +425,22 @@ class StartCluster(Procedure[Premise]):
         yield from self._start_guests(premise)
         if premise.through:
             ignored = keep_in_place.ignored_sids(premise.kept)
-            arm = disarm_steps.arm_step(premise.through, start_services_on=premise.services, left_ignored=ignored)
-            arm = replace(arm, atomic=True)
+            arm = disarm_steps.arm_step(
+                premise.through, start_services_on=premise.services, left_ignored=ignored, atomic=True
+            )
             yield from keep_stopped.around_arm_step(arm, premise.stay_stopped, through=premise.through)
         yield from _onboot_steps(premise)
         if guests := (*premise.guests, *premise.by_ha):
             promises = tuple(GuestPromise(guest.vmid, guest.type, True) for guest in guests)
-            yield Step(
+            yield VerificationStep(
                 id="all",
                 title=f"verify that {count(len(guests), 'guest')} {'is' if len(guests) == 1 else 'are'} running again",
                 reads=start_stop.READS | guest_state.READS,
-                gate=(),
-                act=(),
                 done=(
                     partial(cluster_checks.all_guests_running, guests=premise.guests, key=self.key),
                     partial(guest_state.guests_as_promised, promises=promises),
                 ),
                 timeout=_HA_START_TIMEOUT,
-                atomic=True,
             )
 
 
@@ -455,9 +451,9 @@ def _onboot_steps(premise: Premise) -> Iterator[Step]:
         yield hold.onboot_step(premise.recorder, premise.held_off, id="onboot/held")
 
 
-def _unlock_step(locked: Sequence[tuple[PlacedGuest, str]]) -> Step:
+def _unlock_step(locked: Sequence[tuple[PlacedGuest, str]]) -> ActionStep:
     """Return the step that removes stale locks. Its command checks on the node that no task is using the guest."""
-    return Step(
+    return ActionStep(
         id="unlock",
         title=f"remove the stale lock of {listed([f'{guest.label} ({lock})' for guest, lock in locked])}",
         reads=frozenset({GUEST_MARKS}),

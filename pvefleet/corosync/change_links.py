@@ -26,9 +26,9 @@ from pvefleet.corosync.conf_edit import next_version, with_version
 from pvefleet.corosync.link_edit import token_findings
 from pvefleet.corosync.link_findings import AddressProbe, LinkFacts, collect_link_facts
 from pvefleet.corosync.reconnect_steps import reconnect_premise, reconnect_steps
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.section import Section

@@ -19,10 +19,10 @@ from pvefleet.core.errors import Refused
 from pvefleet.corosync import change_checks, reconnect_checks, rollback_timer
 from pvefleet.corosync.link_edit import link_port
 from pvefleet.corosync.reconnect_checks import local_files_match
-from pvefleet.corosync.write_conf import ConfChangePremise, conf_change_steps, digest, write_command
+from pvefleet.corosync.write_conf import ConfChangePremise, digest, edit_steps, write_command
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.facts.quorum.fallback import UNIT
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.node_runtime.scripts import shell_script
@@ -45,14 +45,16 @@ def reconnect_premise(premise: ConfChangePremise, current: CorosyncConf) -> Conf
 def reconnect_steps(premise: ConfChangePremise, *, link: int, accepted: tuple[str, ...]) -> Iterator[Step]:
     """Yield the usual steps of an edit with gates that need no quorum, and load the local files before the write."""
     (edit,) = premise.edits
-    stage, arm, write, cancel = conf_change_steps(premise, accepted=accepted, guarded=False)
+    (steps,) = edit_steps(premise, accepted=accepted, guarded=False)
+    write = steps.write_step()
+    cancel = steps.cancel_step(gate=(cluster_health.all_run_same_config, change_checks.no_rollback_running))
     timers, version, old, new = premise.timers, edit.version, premise.base, digest(edit.text)
     timeout = timers.reload + timers.link_return + timers.rejoin
     delay = math.ceil(timeout + timers.cut_shows + _TIMER_MARGIN)
     is_unpublished = partial(change_checks.conf_is_written, digests=(old,))
     is_loaded = partial(local_files_match, digests=(new,), loaded=True)
     port = link_port(read(edit.text), link)
-    gate_reads = stage.gate_reads | reconnect_checks.READS
+    gate_reads = write.gate_reads | reconnect_checks.READS
     # A resumed run may find some or all nodes reconnected already.
     preconditions = (
         cluster_health.all_nodes_responded,
@@ -64,9 +66,9 @@ def reconnect_steps(premise: ConfChangePremise, *, link: int, accepted: tuple[st
         partial(reconnect_checks.risks_are_accepted, accepted=accepted),
         reconnect_checks.guests_run_on_their_owners,
     )
-    yield replace(stage, gate=preconditions, gate_reads=gate_reads, cfs_locks=())
-    yield replace(arm, gate=(change_checks.staged_conf_is_valid,))
-    yield Step(
+    yield steps.stage_step(cancel, gate=preconditions, gate_reads=gate_reads)
+    yield steps.arm_step(cancel, gate=(change_checks.staged_conf_is_valid,))
+    yield ActionStep(
         id=f"load/{version}",
         title=f"load corosync.conf version {version} from the local file on all nodes, and wait for quorum",
         reads=write.reads,
@@ -90,20 +92,22 @@ def reconnect_steps(premise: ConfChangePremise, *, link: int, accepted: tuple[st
         timeout=timeout,
         expects=expected_findings.CONF_CHANGE,
         repair=(manual_step(f"allow UDP port {port} between the nodes", condition=f"if link {link} is down"),),
-        undo=Step(
-            id=f"unload/{version}",
-            title="restore the previous local corosync.conf on all nodes",
-            reads=write.reads,
-            gate=(reconnect_checks.no_node_is_quorate, is_unpublished, change_checks.no_rollback_running),
-            parallel=True,
-            act=_load_commands(premise, "revert", edit.revert),
-            gives_quorum=ReleasedStarts(),
-            done=(partial(local_files_match, digests=(old,), loaded=True),),
-            timeout=write.timeout,
-            expects=expected_findings.CONF_CHANGE,
+        revert=Revert.on_undo(
+            ActionStep(
+                id=f"unload/{version}",
+                title="restore the previous local corosync.conf on all nodes",
+                reads=write.reads,
+                gate=(reconnect_checks.no_node_is_quorate, is_unpublished, change_checks.no_rollback_running),
+                parallel=True,
+                act=_load_commands(premise, "revert", edit.revert),
+                gives_quorum=ReleasedStarts(),
+                done=(partial(local_files_match, digests=(old,), loaded=True),),
+                timeout=write.timeout,
+                expects=expected_findings.CONF_CHANGE,
+            )
         ),
     )
-    yield Step(
+    yield ActionStep(
         id=write.id,
         title=f"write corosync.conf version {version} to /etc/pve",
         reads=write.reads,
@@ -117,7 +121,7 @@ def reconnect_steps(premise: ConfChangePremise, *, link: int, accepted: tuple[st
         timeout=write.timeout,
         expects=expected_findings.CONF_CHANGE,
     )
-    yield replace(cancel, gate=(cluster_health.all_run_same_config, change_checks.no_rollback_running))
+    yield cancel
 
 
 def _load_commands(premise: ConfChangePremise, mode: str, text: str) -> tuple[Command, ...]:

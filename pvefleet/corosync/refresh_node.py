@@ -26,8 +26,9 @@ from pvefleet.corosync import change_checks
 from pvefleet.corosync.write_conf import digest
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.host.health import HEALTH
@@ -222,7 +223,7 @@ class RefreshNode(Procedure[RefreshPremise]):
         )
         yield Lane(
             (
-                Step(
+                ActionStep(
                     id=f"file/{node}",
                     title=f"write the cluster's corosync.conf (version {premise.version}) on {node}",
                     reads=_STEP_READS,
@@ -231,7 +232,7 @@ class RefreshNode(Procedure[RefreshPremise]):
                     done=(has_conf,),
                     timeout=_POLL_TIMEOUT,
                 ),
-                Step(
+                ActionStep(
                     id=f"start/{node}",
                     title=f"start corosync on {node}",
                     reads=_STEP_READS,

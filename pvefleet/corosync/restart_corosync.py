@@ -23,8 +23,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.ha import HA
@@ -207,13 +208,13 @@ class RestartCorosync(Procedure[RestartPremise]):
         steps = (self._restart_step(name, premise) for name in premise.order)
         yield Lane(disarm_steps.with_ha_disarmed(steps, through=premise.disarms))
 
-    def _restart_step(self, node: str, premise: RestartPremise) -> Step:
+    def _restart_step(self, node: str, premise: RestartPremise) -> ActionStep:
         timers = premise.timers
         command_timeout, timeout = timers.restart, timers.restart + timers.rejoin + timers.ha_return
         if node in premise.armed:
             command_timeout = min(command_timeout, ARMED_COMMAND_TIMEOUT)
             timeout = min(timeout, ARMED_STEP_TIMEOUT - command_timeout)
-        return Step(
+        return ActionStep(
             id=f"restart/{node}",
             title=f"restart corosync on {node}",
             reads=self.reads,

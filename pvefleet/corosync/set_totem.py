@@ -26,9 +26,10 @@ from pvefleet.corosync import write_conf as writing
 from pvefleet.corosync.conf_edit import next_version
 from pvefleet.corosync.totem_keys import lookup_setting, parse_settings
 from pvefleet.corosync.totem_plan import UNCHANGED, TotemPlan, links_follow_late, plan_totem
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.engine.steps import Lane, Remedy, Step
+from pvefleet.engine.steps import ActionStep, Remedy
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.pve.ha import HA
@@ -114,7 +115,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
         )
 
 
-def _second_reload_step(premise: writing.ConfChangePremise, version: int) -> Step:
+def _second_reload_step(premise: writing.ConfChangePremise, version: int) -> ActionStep:
     """Return the step for the second reload, which changes only the link timers. A reload affects every member."""
     timers = premise.timers
     gate = (
@@ -125,7 +126,7 @@ def _second_reload_step(premise: writing.ConfChangePremise, version: int) -> Ste
         cluster_health.is_ha_settled,
     )
     reload = (writing.reload_command(premise.editor),)
-    return Step(
+    return ActionStep(
         id=f"reload/{version}",
         title="reload corosync again to adjust the link timers to the new token timeout",
         reads=frozenset({COROSYNC, SETTINGS, HA}),

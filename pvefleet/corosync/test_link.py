@@ -26,8 +26,9 @@ from pvefleet.corosync import change_checks
 from pvefleet.corosync.link_edit import link_numbers, link_port
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.fallback import DROP_TABLE as _TABLE
@@ -173,44 +174,42 @@ class TestLink(Procedure[LinkTestPremise]):
         unblock = Command(
             node, ("/bin/sh", "-c", _RESTORE, "pvefleet-test-link"), 15.0, note=f"nft delete table inet {_TABLE}"
         )
-        steps = (
-            Step(
-                id=f"drop/{node}",
-                title=f"block corosync link {link} on {node} and verify that another link takes over",
-                reads=self.reads,
-                gate=(
-                    cluster_health.all_nodes_are_members,
-                    cluster_health.all_links_connected,
-                    cluster_health.is_ha_settled,
-                    partial(
-                        change_checks.watchdogs_allow_change,
-                        code=LINK_TEST_WATCHDOG_ARMED,
-                        accepted=self.accepted,
-                        node=node,
-                    ),
-                ),
-                act=(drop,),
-                done=(partial(block_rule_is_active, node=node), partial(link_is_down_only_at, link=link, node=node)),
-                settled=(partial(other_links_connected, link=link), cluster_health.all_nodes_are_members),
-                steady=cluster_health.ring_ids,
-                timeout=detection_seconds,
-                expects=expected_findings.link_outage(node, until=restore),
-                stable_for=_STABLE_SECONDS,
-                timed=True,
-                restored_by=restore,
-            ),
-            Step(
-                id=restore,
-                title=f"unblock corosync link {link} on {node}",
-                reads=self.reads,
-                gate=(cluster_health.all_nodes_responded,),
-                act=(unblock,),
-                done=(partial(block_rule_is_removed, node=node), cluster_health.all_links_connected),
-                settled=(cluster_health.all_nodes_are_members,),
-                steady=cluster_health.ring_ids,
-                timeout=timers.link_return + _POLL_TIMEOUT,
-                stable_for=_STABLE_SECONDS,
-                timed=True,
-            ),
+        unblock_step = ActionStep(
+            id=restore,
+            title=f"unblock corosync link {link} on {node}",
+            reads=self.reads,
+            gate=(cluster_health.all_nodes_responded,),
+            act=(unblock,),
+            done=(partial(block_rule_is_removed, node=node), cluster_health.all_links_connected),
+            settled=(cluster_health.all_nodes_are_members,),
+            steady=cluster_health.ring_ids,
+            timeout=timers.link_return + _POLL_TIMEOUT,
+            stable_for=_STABLE_SECONDS,
+            timed=True,
         )
-        yield Lane(disarm_steps.with_ha_disarmed(steps, through=premise.disarms))
+        block_step = ActionStep(
+            id=f"drop/{node}",
+            title=f"block corosync link {link} on {node} and verify that another link takes over",
+            reads=self.reads,
+            gate=(
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_links_connected,
+                cluster_health.is_ha_settled,
+                partial(
+                    change_checks.watchdogs_allow_change,
+                    code=LINK_TEST_WATCHDOG_ARMED,
+                    accepted=self.accepted,
+                    node=node,
+                ),
+            ),
+            act=(drop,),
+            done=(partial(block_rule_is_active, node=node), partial(link_is_down_only_at, link=link, node=node)),
+            settled=(partial(other_links_connected, link=link), cluster_health.all_nodes_are_members),
+            steady=cluster_health.ring_ids,
+            timeout=detection_seconds,
+            expects=expected_findings.link_outage(node, until=restore),
+            stable_for=_STABLE_SECONDS,
+            timed=True,
+            revert=Revert.in_lane(unblock_step),
+        )
+        yield Lane(disarm_steps.with_ha_disarmed((block_step, unblock_step), through=premise.disarms))

@@ -27,11 +27,12 @@ from pvefleet.corosync.link_edit import link_numbers
 from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
 from pvefleet.engine.commands import REFUSED, Command
-from pvefleet.engine.steps import Remedy, Step
+from pvefleet.engine.steps import ActionStep, OnResume, Remedy, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.quorum.fallback import FALLBACK, FOLDER, UNIT
+from pvefleet.facts.section import Reads
 from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.ha import disarm_steps
@@ -112,11 +113,17 @@ def digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
-def conf_change_steps(premise: ConfChangePremise, *, accepted: tuple[str, ...], guarded: bool) -> Iterator[Step]:
+def conf_change_steps(premise: ConfChangePremise, *, accepted: tuple[str, ...], guarded: bool) -> Iterator[ActionStep]:
     """Yield four steps for each edit: stage, arm, write and cancel.
 
     Set *guarded* for a change that could cost quorum. No watchdog may be armed then, unless that risk is *accepted*.
     """
+    for edit in edit_steps(premise, accepted=accepted, guarded=guarded):
+        yield from edit.steps()
+
+
+def edit_steps(premise: ConfChangePremise, *, accepted: tuple[str, ...], guarded: bool) -> Iterator[EditSteps]:
+    """Yield the builder of each edit's steps. The arguments are those of :func:`conf_change_steps`."""
     edits, base = premise.edits, premise.base
     # An undo reverts the edits in reverse order, so the old content of the last edit gets the next version.
     undo_confs = [
@@ -127,12 +134,12 @@ def conf_change_steps(premise: ConfChangePremise, *, accepted: tuple[str, ...], 
         replaceable = [later[0]]
         if index + 1 < len(edits):
             replaceable += [digest(serialise(undo_confs[index + 1])), digest(edits[index + 1].revert)]
-        yield from _Edit(premise, edit, base, later, undo_confs[index], tuple(replaceable), accepted, guarded).steps()
+        yield EditSteps(premise, edit, base, later, undo_confs[index], tuple(replaceable), accepted, guarded)
         base = later[0]
 
 
 @dataclass(frozen=True, slots=True)
-class _Edit:
+class EditSteps:
     """The steps of one edit in a series. File contents are identified by their SHA-256 digests.
 
     Attributes:
@@ -156,75 +163,119 @@ class _Edit:
         """Seconds from the rename until links, membership and versions must be healthy."""
         return self.premise.timers.reload + self.premise.timers.link_return + _POLL_TIMEOUT
 
-    def steps(self) -> Iterator[Step]:
-        version, nodes, cluster_times = self.edit.version, self.premise.nodes, self.premise.timers
-        # Tolerate a link that is briefly down, as can happen on a busy node.
-        gate_timeout = cluster_times.link_return
-        # The time from just before the rename until the timer is cancelled on all nodes.
-        needed = math.ceil(
-            self.verify_seconds
-            + cluster_times.cut_shows
-            + gate_timeout
-            + _POLL_TIMEOUT
-            + _SECONDS_PER_NODE * len(nodes)
+    def steps(self) -> Iterator[ActionStep]:
+        """Yield the steps of an edit in a quorate cluster."""
+        preconditions = self._preconditions(link_numbers(read(self.edit.text)))
+        cancel = self.cancel_step(
+            gate=(
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_run_same_config,
+                change_checks.pmxcfs_writable_on_all,
+                _current_links_connected,
+                change_checks.no_rollback_running,
+            )
         )
-        # The time needed to re-arm the timer on every node before the previous deadline.
-        rearm_seconds = _SLACK + _SECONDS_PER_NODE * len(nodes)
-        links = link_numbers(read(self.edit.text))
-        connections = len(links) * (len(self.premise.ids) - 1)
-        preconditions = self._preconditions(links)
-        arm = tuple(rollback_timer.arm_command(name, needed + math.ceil(rearm_seconds)) for name in nodes)
-        # Leave time to wait for a write that was already started, and to re-arm the timer afterwards.
-        min_remaining = rearm_seconds + _POLL_TIMEOUT + self.verify_seconds
-        yield Step(
-            id=f"stage/{version}",
-            reads=_STEP_READS,
-            title=f"stage corosync.conf version {version} on all nodes: {self.edit.what}",
+        yield self.stage_step(
+            cancel,
             # Include the gates of the write, so that an unhealthy cluster is refused before anything is staged.
-            gate_reads=_DISK_SPACE_READS,
             gate=(
                 cluster_health.all_nodes_responded,
                 change_checks.no_rollback_running,
                 change_checks.disk_space_on_all,
                 *preconditions,
             ),
-            # Refusing is harmless before the first edit. Between two edits, it would leave the change half done.
-            gate_timeout=0.0 if self.base == self.premise.base else gate_timeout,
             # Wait for a stale lock here, because the rollback timer would fire during a wait before the write.
             cfs_locks=(COROSYNC_CONF,),
+        )
+        yield self.arm_step(cancel, gate=(change_checks.staged_conf_is_valid, *preconditions))
+        yield self.write_step()
+        yield cancel
+
+    @property
+    def _gate_timeout(self) -> float:
+        """Seconds for which a link may be down, as can happen on a busy node."""
+        return self.premise.timers.link_return
+
+    @property
+    def _rollback_seconds(self) -> int:
+        """The time from just before the rename until the timer is cancelled on all nodes."""
+        verified = self.verify_seconds + self.premise.timers.cut_shows
+        return math.ceil(verified + self._gate_timeout + _POLL_TIMEOUT + _SECONDS_PER_NODE * len(self.premise.nodes))
+
+    @property
+    def _rearm_seconds(self) -> float:
+        """The time needed to re-arm the timer on every node before the previous deadline."""
+        return _SLACK + _SECONDS_PER_NODE * len(self.premise.nodes)
+
+    def _arm_commands(self) -> tuple[Command, ...]:
+        seconds = self._rollback_seconds + math.ceil(self._rearm_seconds)
+        return tuple(rollback_timer.arm_command(name, seconds) for name in self.premise.nodes)
+
+    def stage_step(
+        self,
+        cancel: ActionStep,
+        *,
+        gate: tuple[Check, ...],
+        gate_reads: Reads = frozenset(),
+        cfs_locks: tuple[str, ...] = (),
+    ) -> ActionStep:
+        """Return the step that copies the new and the old file to every node. The later step *cancel* removes them."""
+        version, premise = self.edit.version, self.premise
+        connections = len(link_numbers(read(self.edit.text))) * (len(premise.ids) - 1)
+        return ActionStep(
+            id=f"stage/{version}",
+            reads=_STEP_READS,
+            title=f"stage corosync.conf version {version} on all nodes: {self.edit.what}",
+            gate_reads=_DISK_SPACE_READS | gate_reads,
+            gate=gate,
+            # Refusing is harmless before the first edit. Between two edits, it would leave the change half done.
+            gate_timeout=0.0 if self.base == premise.base else self._gate_timeout,
+            cfs_locks=cfs_locks,
             parallel=True,
-            act=tuple(rollback_timer.stage_command(name, self.edit, self.premise.ids, connections) for name in nodes),
+            act=tuple(
+                rollback_timer.stage_command(name, self.edit, premise.ids, connections) for name in premise.nodes
+            ),
             done=(partial(change_checks.staged_or_written, later=self.later),),
             timeout=_VERIFY_TIMEOUT,
-            restored_by=f"cancel/{version}",
-            repeatable=True,
+            on_resume=OnResume.REPEAT,
+            revert=Revert.in_lane(cancel),
         )
-        yield Step(
+
+    def arm_step(self, cancel: ActionStep, *, gate: tuple[Check, ...]) -> ActionStep:
+        """Return the step that arms the rollback timer on every node, until the later step *cancel*."""
+        version = self.edit.version
+        # Leave time to wait for a write that was already started, and to re-arm the timer afterwards.
+        min_remaining = self._rearm_seconds + _POLL_TIMEOUT + self.verify_seconds
+        return ActionStep(
             id=f"arm/{version}",
             reads=_STEP_READS,
             title=f"arm the rollback timer for corosync.conf version {version} on all nodes",
-            gate=(change_checks.staged_conf_is_valid, *preconditions),
-            gate_timeout=gate_timeout,
+            gate=gate,
+            gate_timeout=self._gate_timeout,
             parallel=True,
-            act=arm,
+            act=self._arm_commands(),
             done=(partial(change_checks.armed_or_written, version=version, seconds=min_remaining, later=self.later),),
             timeout=_VERIFY_TIMEOUT,
-            restored_by=f"cancel/{version}",
-            repeatable=True,
+            on_resume=OnResume.REPEAT,
+            revert=Revert.in_lane(cancel),
         )
-        yield Step(
+
+    def write_step(self) -> ActionStep:
+        """Return the step that writes the file to /etc/pve and verifies the cluster."""
+        version, links, arm = self.edit.version, link_numbers(read(self.edit.text)), self._arm_commands()
+        is_armed = partial(change_checks.rollback_is_armed, version=version, seconds=self._rearm_seconds)
+        return ActionStep(
             id=f"write/{version}",
             reads=_STEP_READS,
             title=f"write corosync.conf version {version}: {self.edit.what}",
             gate_reads=_DISK_SPACE_READS,
-            gate=(
-                change_checks.disk_space_on_all,
-                *preconditions,
-                partial(change_checks.rollback_is_armed, version=version, seconds=rearm_seconds),
-            ),
-            gate_timeout=gate_timeout,
+            gate=(change_checks.disk_space_on_all, *self._preconditions(links), is_armed),
+            gate_timeout=self._gate_timeout,
             # Re-arm just before the write, so that the edit gets its full time however long ago the timer was armed.
-            act=(*arm, write_command(self.premise.editor, self.edit.text, version, (self.base,), needed)),
+            act=(
+                *arm,
+                write_command(self.premise.editor, self.edit.text, version, (self.base,), self._rollback_seconds),
+            ),
             gives_quorum=ReleasedStarts(),
             done=(partial(change_checks.conf_is_written, digests=self.later),),
             # Check the links first: they are the earliest sign that the change has isolated a node.
@@ -238,41 +289,34 @@ class _Edit:
             steady=cluster_health.ring_ids,
             timeout=self.verify_seconds,
             expects=expected_findings.CONF_CHANGE,
-            stable_for=cluster_times.cut_shows,
-            undo=self._undo_step(),
+            stable_for=self.premise.timers.cut_shows,
+            revert=Revert.on_undo(self._undo_step()),
             # Postpone the rollback only while it is not due and the edit has not isolated a node.
-            remedy=self._reload_again(
-                version,
-                digest(self.edit.text),
-                arm,
-                partial(change_checks.rollback_is_armed, version=version, seconds=rearm_seconds),
-            ),
+            remedy=self._reload_again(version, digest(self.edit.text), arm, is_armed),
         )
-        yield Step(
+
+    def cancel_step(self, *, gate: tuple[Check, ...]) -> ActionStep:
+        """Return the step that removes the rollback timer and the staged files from every node."""
+        version = self.edit.version
+        return ActionStep(
             id=f"cancel/{version}",
             reads=_STEP_READS,
             title=f"cancel the rollback timer for corosync.conf version {version} on all nodes",
-            gate=(
-                cluster_health.all_nodes_are_members,
-                cluster_health.all_run_same_config,
-                change_checks.pmxcfs_writable_on_all,
-                _current_links_connected,
-                change_checks.no_rollback_running,
-            ),
-            gate_timeout=gate_timeout,
+            gate=gate,
+            gate_timeout=self._gate_timeout,
             parallel=True,
-            act=tuple(rollback_timer.cancel_command(name) for name in nodes),
+            act=tuple(rollback_timer.cancel_command(name) for name in self.premise.nodes),
             done=(change_checks.rollback_is_removed,),
             # The next edit arms the timer again.
-            trust_journal=True,
+            on_resume=OnResume.TRUST_JOURNAL,
             timeout=_VERIFY_TIMEOUT,
         )
 
-    def _undo_step(self) -> Step:
+    def _undo_step(self) -> ActionStep:
         text, version = serialise(self.undo_conf), self.undo_conf.config_version
         # The original content, or the content that the rollback timer restored, also counts as undone.
         equivalent = (self.base, digest(self.edit.revert), digest(text))
-        return Step(
+        return ActionStep(
             id=f"unwrite/{self.edit.version}",
             reads=_STEP_READS,
             title=f"restore the previous corosync.conf as version {version}",

@@ -15,10 +15,11 @@ from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.lanes import Lane, steps_of
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import COMPLETED_PHASES, Act, AwaitGate, Effect, History, Phase, Record, Settle
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import DecisionStep, Step, commands_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 MAX_SILENCE = 180.0
@@ -60,8 +61,8 @@ class Announcer:
 
     context: RunContext
     lease: Lease
-    _started: dict[str, Step] = field(default_factory=dict)
-    """The steps with expectations that have acted or are complete."""
+    _started: dict[str, tuple[Expected, ...]] = field(default_factory=dict)
+    """The expectations of the steps that have acted or are complete."""
     _ended: set[str] = field(default_factory=set)
     _deadlines: dict[str, tuple[Effect, float]] = field(default_factory=dict)
     _lingering: dict[Expected, float] = field(default_factory=dict)
@@ -73,7 +74,7 @@ class Announcer:
     def begin(self, lanes: Sequence[Lane], history: History) -> None:
         """Take over the expectations that earlier attempts have left in effect."""
         started = history.acted | history.ended
-        self._started = {step.id: step for lane in lanes for step in lane.steps if step.expects and step.id in started}
+        self._started = {step.id: _expected_by(step) for step in steps_of(lanes) if step.id in started}
         self._ended = set(history.ended)
 
     def skip_unresponsive(self, facts: ClusterFacts) -> None:
@@ -103,15 +104,17 @@ class Announcer:
             step = effect.step
             previous = before.get(step.id)
             # The progress of a transfer keeps moving the step's deadline.
-            is_new = previous is None or previous[0] is not effect or step.transfers is not None
+            has_transfers = not isinstance(step, DecisionStep) and step.transfers is not None
+            is_new = previous is None or previous[0] is not effect or has_transfers
             self._deadlines[step.id] = previous if previous and not is_new else (effect, now + _max_seconds(effect))
             is_complete = isinstance(effect, Record) and effect.phase in COMPLETED_PHASES
-            if step.expects and (is_complete or isinstance(effect, Act | Settle)):
-                self._started[step.id] = step
+            expects = _expected_by(step)
+            if expects and (is_complete or isinstance(effect, Act | Settle)):
+                self._started[step.id] = expects
             if is_complete:
                 self._ended.add(step.id)
             if isinstance(effect, Record) and effect.phase is Phase.DONE:
-                self._lingering |= {expected: now + expected.lingers for expected in step.expects if expected.lingers}
+                self._lingering |= {expected: now + expected.lingers for expected in expects if expected.lingers}
 
     def _expected(self, now: float) -> tuple[Announced, ...]:
         current = {
@@ -123,8 +126,8 @@ class Announcer:
         last_deadline = max((now + MAX_SILENCE, *(deadline for _, deadline in self._deadlines.values())))
         held = {
             expected: last_deadline
-            for step in self._started.values()
-            for expected in step.expects
+            for expects in self._started.values()
+            for expected in expects
             if expected.until and expected.until not in self._ended
         }
         return tuple(
@@ -135,9 +138,16 @@ class Announcer:
         )
 
 
+def _expected_by(step: Step) -> tuple[Expected, ...]:
+    return () if isinstance(step, DecisionStep) else step.expects
+
+
 def _max_seconds(effect: Effect) -> float:
     """Return the seconds until the step of *effect* times out."""
-    step = effect.step
     if isinstance(effect, Act):
-        return sum(command.timeout for command in step.act) + step.timeout
-    return step.gate_timeout if isinstance(effect, AwaitGate) else step.timeout
+        return sum(command.timeout for command in commands_of(effect.step)) + effect.step.timeout
+    if isinstance(effect, Settle):
+        return effect.timeout
+    if isinstance(effect, AwaitGate) or isinstance(effect.step, DecisionStep):
+        return effect.step.gate_timeout
+    return effect.step.timeout

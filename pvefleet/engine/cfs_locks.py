@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine.guard import SET_ENVIRONMENT
 from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep
 
 DIRECTORY = "/etc/pve/priv/lock"
 COROSYNC_CONF = "file-corosync_conf"
@@ -55,7 +55,7 @@ done' sh "$@" 2>/dev/null
 """
 
 
-def locks_taken_by(step: Step) -> frozenset[str]:
+def locks_taken_by(step: ActionStep) -> frozenset[str]:
     """Return the patterns of the locks that a step needs. Native commands are found inside scripts too."""
     text = "\n".join(f"{' '.join(command.argv)}\n{command.note}" for command in step.act)
     found = (locks for command, locks in _LOCKS_BY_COMMAND.items() if re.search(rf"\b{command}\b", text))
@@ -74,7 +74,7 @@ class LockWaiter:
     _retried_steps: set[str] = field(default_factory=set)
     _unexpired_locks: set[str] = field(default_factory=set)
 
-    def wait(self, steps: Sequence[Step], report: Callable[[Step, str, float], None]) -> bool:
+    def wait(self, steps: Sequence[ActionStep], report: Callable[[ActionStep, str, float], None]) -> bool:
         """Wait until the locks of *steps* are free, and return whether any time was spent waiting.
 
         *report* receives the waiting step, a message and the remaining seconds.
@@ -102,7 +102,7 @@ class LockWaiter:
             waited = True
         return waited
 
-    def grant_retry(self, step: Step, error: str) -> bool:
+    def grant_retry(self, step: ActionStep, error: str) -> bool:
         """Return whether *step* may act again after *error*, because it has only failed to get its lock."""
         is_one_write = len(step.act) == 1 and step.act[0].argv[0] in _ONE_WRITE_PROGRAMS
         is_hopeless = step.id in self._retried_steps or not self._unexpired_locks.isdisjoint(locks_taken_by(step))

@@ -11,7 +11,7 @@ from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.engine.commands import Command
 from pvefleet.engine.repeated_failures import is_same_error
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Step, commands_of
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
@@ -27,13 +27,13 @@ _DEPENDENCY = re.compile(r"^(?:file=|volume=)?([A-Za-z][\w.-]+):|\bbridge=([^,]+
 
 def reads_for(step: Step) -> Reads:
     """Return the sections from which the object and the native output of *step* are derived."""
-    tasks = {TASKS} if any(command.queued for command in step.act) else set()
+    tasks = {TASKS} if any(command.queued for command in commands_of(step)) else set()
     return frozenset({*tasks, *((GUEST_CONFIGS, GUEST_TASKS) if _vmids(step) else ())})
 
 
 def native_output(facts: ClusterFacts, step: Step) -> tuple[str, ...]:
     """Return the end of the output of the step's first failed task."""
-    return next(filter(None, (_output(facts, command) for command in step.act)), ())
+    return next(filter(None, (_output(facts, command) for command in commands_of(step))), ())
 
 
 def _output(facts: ClusterFacts, command: Command) -> tuple[str, ...]:
@@ -43,7 +43,8 @@ def _output(facts: ClusterFacts, command: Command) -> tuple[str, ...]:
 
 def step_nodes(step: Step, reason: str, names: Collection[str]) -> tuple[str, ...]:
     """Return the nodes of a step: those that its *reason* names, and otherwise those that it acts on."""
-    acting = dict.fromkeys(filter(None, (step.stops_node, *(command.node for command in step.act))))
+    stopped = step.stops_node if isinstance(step, ActionStep) else ""
+    acting = dict.fromkeys(filter(None, (stopped, *(command.node for command in commands_of(step)))))
     own = [name for name in step.id.split("/") if name in names] or list(acting)
     named = [name for name in own or names if name in _words(reason)]
     return tuple(named or own)
@@ -58,9 +59,9 @@ def failing_object(facts: ClusterFacts, step: Step, reason: str) -> tuple[Failur
         node, config = guest
         tasks = _tasks_with_error(facts, node, config.vmid, errors)
         kind = ObjectKind.CONTAINER if config.type == "lxc" else ObjectKind.VM
-        targets = (word for command in step.act for word in command.argv[1:] if word in names)
+        targets = (word for command in commands_of(step) for word in command.argv[1:] if word in names)
         failure = Failure(kind, str(config.vmid), tuple(dict.fromkeys((node, *targets))), errors, _uses(config))
-    elif unit := next(filter(None, (_UNIT.search(command.shown) for command in step.act)), None):
+    elif unit := next(filter(None, (_UNIT.search(command.shown) for command in commands_of(step))), None):
         return replace(failure, kind=ObjectKind.SERVICE, name=unit[1].removesuffix(".service")), ()
     if len(failure.nodes) == 2 and guest and _LOGIN.search(reason):
         return replace(failure, kind=ObjectKind.LOGIN, name="", uses=()), tasks
@@ -80,7 +81,7 @@ def _failed_guest(facts: ClusterFacts, step: Step, reason: str) -> tuple[str, Co
     """Return the node and the configuration of the step's only guest, or of its first failed guest."""
     vmids = _vmids(step)
     if len(vmids) > 1:
-        arguments = {word for command in step.act if _output(facts, command) for word in command.argv}
+        arguments = {word for command in commands_of(step) if _output(facts, command) for word in command.argv}
         vmids = [vmid for vmid in vmids if str(vmid) in (arguments or _words(reason))]
     aliases = {node.expected_name: node.name for node in facts.nodes}
     for node in facts.responding_nodes if vmids else ():

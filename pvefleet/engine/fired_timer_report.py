@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from pvefleet.cluster.runs.fired_timers import closing_fix, describe_fired_timers, has_replaced_step
 from pvefleet.cluster.runs.report import CLOSED, RunReport
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.lanes import Lane, actions_of
 from pvefleet.facts.runs.held_run import FiredTimer
 
 _CLOSING_TASKS = frozenset({"run.resume", "run.undo", "run.clean"})
@@ -17,7 +17,7 @@ def without_fired_timers(
     left: Sequence[str], lanes: Sequence[Lane], timers: Mapping[str, FiredTimer]
 ) -> tuple[str, ...]:
     """Return the titles of unreverted settings in *left*, except those that the *timers* have removed."""
-    steps = [step for lane in lanes for step in lane.steps]
+    steps = actions_of(lanes)
     replaced = {step.id for step in steps if has_replaced_step(timers, step.id, (command.node for command in step.act))}
     removed = {step.title for step in steps if step.restored_by in replaced}
     return tuple(title for title in left if title not in removed)

@@ -7,8 +7,9 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.object_states import ObjectState, Observation, is_same, observe_objects, sections_to_add, state_of
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 
@@ -60,7 +61,9 @@ class ExpectedObjects:
 
 def checked_targets(step: Step) -> tuple[Target, ...]:
     """Return the targets that must be the planned objects before *step* acts."""
-    return tuple(target for target in step.targets if step.act and target.access is not Access.CREATES)
+    if not isinstance(step, ActionStep):
+        return ()
+    return tuple(target for target in step.targets if target.access is not Access.CREATES)
 
 
 def with_identity_gates(lanes: Iterable[Lane], expected: ExpectedObjects, *, reverts: bool) -> tuple[Lane, ...]:
@@ -69,13 +72,15 @@ def with_identity_gates(lanes: Iterable[Lane], expected: ExpectedObjects, *, rev
 
 
 def _guarded(step: Step, expected: ExpectedObjects, reverts: bool) -> Step:
+    if not isinstance(step, ActionStep):
+        return step
     if any(target.access is Access.CREATES for target in step.targets):
         step = replace(step, reads=step.reads | sections_to_add(step, step.reads))
     if not checked_targets(step):
         return step
     readable = partial(targets_were_read, step=step, expected=expected)
     planned = partial(targets_are_as_planned, step=step, expected=expected, must_exist=reverts)
-    gate_reads = step.gate_reads | sections_to_add(step, step.reads | step.gate_reads)
+    gate_reads = step.gate_reads | sections_to_add(step, step.all_reads)
     if reverts:
         return replace(
             step, gate=(*step.gate, readable), data_checks=(planned, *step.data_checks), gate_reads=gate_reads

@@ -14,8 +14,9 @@ from pvefleet.cluster.runs.report import GuestMove, PlannedStep, PlanReport
 from pvefleet.cluster.runs.storage import run_storage_finding
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import Step, commands_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
 
@@ -30,7 +31,7 @@ def is_rescue(procedure: Procedure[Any], premise: Any) -> bool:
 
 def acting_nodes(steps: Iterable[Step]) -> frozenset[str]:
     """Return the nodes that run the commands of *steps*."""
-    return frozenset(command.node for step in steps for command in step.act)
+    return frozenset(command.node for step in steps for command in commands_of(step))
 
 
 def uninvolved_nodes(

@@ -12,7 +12,7 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import identity_of, is_same_guest
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.journal import OBJECTS, Entry
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import Step, commands_of
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -103,7 +103,7 @@ def sections_to_add(step: Step, reads: Reads) -> Reads:
     added: Reads = frozenset()
     if any(not target.job for target in step.targets) and reads.isdisjoint({GUEST_MARKS, GUEST_CONFIGS}):
         # A queued command runs on the guest's own node, and is one of many.
-        added = frozenset({GUEST_MARKS if any(command.queued for command in step.act) else GUEST_CONFIGS})
+        added = frozenset({GUEST_MARKS if any(command.queued for command in commands_of(step)) else GUEST_CONFIGS})
         # GUEST_MARKS and TASKS alone would make the poll omit BASE.
         added |= {BASE} if GUEST_MARKS in added and reads <= {TASKS} else set()
     if any(target.job for target in step.targets) and reads.isdisjoint({REPLICATION, REPLICATION_CONFIG}):
@@ -182,7 +182,7 @@ def _by_quorum(facts: ClusterFacts) -> list[NodeFacts]:
 
 def _nodes_for(facts: ClusterFacts, step: Step) -> list[NodeFacts]:
     """Return the nodes in the order in which their copies of /etc/pve count: first those on which *step* acts."""
-    acting = {command.node for command in step.act}
+    acting = {command.node for command in commands_of(step)}
     return sorted(_by_quorum(facts), key=lambda node: node.name not in acting)
 
 

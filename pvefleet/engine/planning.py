@@ -20,10 +20,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import lease_storage, quorum_gains, split_brain, unreplicated_data, write_checks
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
+from pvefleet.engine.lanes import Lane, steps_of
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import NothingToDo, Procedure, SafetyCritical
 from pvefleet.engine.run_context import Clock
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import DecisionStep, Step, actions_in, commands_of, is_hidden_if_done
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
@@ -223,7 +224,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
             refusals = [f"{step.id}: {verdict.why}" for step, verdict in blocked]
             transient = not any(verdict.final for _, verdict in blocked)
     steps = planned_steps(lanes, facts)
-    if not refusals and all(first_unmet(step.done, facts).met for lane in lanes for step in lane.steps):
+    if not refusals and all(step.is_done(facts) for step in steps_of(lanes)):
         steps = ()
     blocking, details = set(risks.blocking), procedure.plan_details(premise, facts)
     holders = frozenset(node.name for node in facts.responding_nodes).difference(procedure.special_hosts.departing)
@@ -283,8 +284,8 @@ def _require_valid_accepts(risks: RiskAssessment, tolerated: Sequence[str]) -> N
 
 def _pending_consequences(lane: Lane, facts: ClusterFacts) -> Sequence[Step]:
     """Return the lane's steps with consequences, from the first one whose effect does not exist yet."""
-    steps = (step for step in lane.steps if step.consequences)
-    return list(dropwhile(lambda step: first_unmet(step.done, facts).met, steps))
+    steps = (step for step in actions_in(lane.steps) if step.consequences)
+    return list(dropwhile(lambda step: step.is_done(facts), steps))
 
 
 def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> PlanReport:
@@ -299,18 +300,20 @@ def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> 
 
 
 def planned_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[PlannedStep, ...]:
-    """Return the steps of *lanes* as a plan shows them, without cleanup steps that have nothing to do."""
+    """Return the steps of *lanes* as a plan shows them, without the hidden steps that have nothing to do."""
     return tuple(
         planned_step(step, number)
         for number, lane in enumerate(lanes)
         for step in lane.steps
-        if not (step.is_cleanup and first_unmet(step.done, facts).met)
+        if not (is_hidden_if_done(step) and step.is_done(facts))
     )
 
 
 def planned_step(step: Step, lane: int) -> PlannedStep:
     """Return a step of the lane with this number as a plan shows it."""
-    commands = tuple(f"{command.node}: {command.shown}" for command in step.act)
+    if isinstance(step, DecisionStep):
+        return PlannedStep(step.id, step.title, (), step.gate_timeout, lane, False)
+    commands = tuple(f"{command.node}: {command.shown}" for command in commands_of(step))
     return PlannedStep(step.id, step.title, commands, step.timeout, lane, step.transfers is not None)
 
 
@@ -319,7 +322,7 @@ def _blocked_first_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> list[tup
     blocked = []
     for lane in lanes:
         for step in lane.steps:
-            if first_unmet(step.done, facts).met:
+            if step.is_done(facts):
                 continue
             verdict = first_unmet(step.gate, facts)
             if not verdict.met and (verdict.final or not step.gate_timeout):

@@ -12,9 +12,10 @@ from pvefleet.core.advice import NextStep
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -55,7 +56,7 @@ class Traits:
         edits_cluster_files: every node on which a step acts must be able to write to /etc/pve. If False, as for a
             rescue, only the nodes that change or receive a guest must.
         members_only: ignore nodes that hosts.toml lists but that have not joined the cluster yet.
-        step_guard: returns a step with the further gates that it needs in this cluster, before each attempt at the run.
+        step_guard: returns an action with the further gates that it needs in this cluster, before each attempt.
             Its other arguments are a function that returns facts, and the accepted risks as ``CODE:SUBJECT``.
         per_guest_codes: codes of findings that exclude only the affected guest instead of refusing the whole change.
         status_task: the report that shows what the procedure changes; advised after a failure.
@@ -68,7 +69,7 @@ class Traits:
     is_rescue: bool = False
     edits_cluster_files: bool = True
     members_only: bool = False
-    step_guard: Callable[[Step, Callable[[Reads], ClusterFacts], Collection[str]], Step] | None = None
+    step_guard: Callable[[ActionStep, Callable[[Reads], ClusterFacts], Collection[str]], ActionStep] | None = None
     per_guest_codes: frozenset[str] = frozenset()
     status_task: str = "cluster.status"
     next_task: str = ""

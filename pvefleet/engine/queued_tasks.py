@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from pvefleet.engine import tasks_on_node
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import Step, commands_of
 from pvefleet.node_runtime.programs import python_program
 
 _SUBMIT_TIMEOUT = 20
@@ -29,7 +29,9 @@ class Submission:
 
 def parallel_task_count(steps: Sequence[Step]) -> int:
     """Return how many of the queued commands of these steps run at the same time, on all nodes together."""
-    limits = {(command.node, command.queued.max_parallel) for step in steps for command in step.act if command.queued}
+    limits = {
+        (command.node, command.queued.max_parallel) for step in steps for command in commands_of(step) if command.queued
+    }
     # After sorting, each node's highest limit replaces its lower limits.
     return sum(dict(sorted(limits)).values())
 

@@ -8,11 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from pvefleet.cluster.runs.report import TakenRisk
-from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import Accept, assess_risks
 from pvefleet.engine.consequences import QuorumGain
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import Step, actions_in
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads, Section
 from pvefleet.findings.standby import STANDBY_NOT_CHECKED
@@ -23,7 +22,7 @@ ACCEPTABLE_CODES: tuple[str, ...] = (STANDBY_NOT_CHECKED,)
 
 def pending_gains(steps: Iterable[Step], facts: ClusterFacts) -> tuple[QuorumGain, ...]:
     """Return the distinct gains of the steps whose effect does not exist yet."""
-    gains = (step.gives_quorum for step in steps if step.gives_quorum and not first_unmet(step.done, facts).met)
+    gains = (step.gives_quorum for step in actions_in(steps) if step.gives_quorum and not step.is_done(facts))
     return tuple(dict.fromkeys(gains))
 
 

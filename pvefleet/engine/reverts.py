@@ -9,8 +9,9 @@ from functools import partial
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet
 from pvefleet.engine.journal import Entry, step_history
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.state_machine import COMPLETED_PHASES, History, Phase
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step, VerificationStep, actions_in
 from pvefleet.engine.timeline import unix_time
 from pvefleet.facts.cluster_facts import ClusterFacts
 
@@ -38,7 +39,7 @@ def abort_lanes(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Lane, 
         temporary = (
             revert
             for step, revert in _with_reverts(lane)
-            if revert and step.id in acted and (step.restored_by or step.temporary)
+            if revert and step.id in acted and step.revert and step.revert.is_temporary
         )
         if steps := _unfinished(temporary, finished):
             found.append(Lane(steps, lane.uses))
@@ -49,7 +50,7 @@ def can_revert(lanes: Sequence[Lane], entries: Sequence[Entry]) -> bool:
     """Return whether an undo has any command to run."""
     acted, finished = step_history(entries).acted, _finished_reverts(lanes, entries)
     reverts = (revert for lane in lanes for step, revert in _with_reverts(lane) if revert and step.id in acted)
-    return any(revert.act and revert.id not in finished for revert in reverts)
+    return any(revert.id not in finished for revert in reverts)
 
 
 def forward_history(lanes: Sequence[Lane], entries: Sequence[Entry]) -> History:
@@ -68,10 +69,12 @@ def forward_history(lanes: Sequence[Lane], entries: Sequence[Entry]) -> History:
     return replace(past, ended=past.ended - reverted)
 
 
-def _with_reverts(lane: Lane) -> Iterator[tuple[Step, Step | None]]:
-    """Yield the lane's steps in reverse order, each with the step that reverts it."""
-    by_id = {step.id: step for step in lane.steps}
-    return ((step, by_id[step.restored_by] if step.restored_by else step.undo) for step in reversed(lane.steps))
+def _with_reverts(lane: Lane) -> Iterator[tuple[ActionStep, ActionStep | None]]:
+    """Yield the lane's actions in reverse order, each with the step that reverts it."""
+    actions = actions_in(lane.steps)
+    # The lane's own copy of a restoring step may have further gates.
+    by_id = {step.id: step for step in actions}
+    return ((step, by_id[step.restored_by] if step.restored_by else step.undo) for step in reversed(actions))
 
 
 def _finished_reverts(lanes: Sequence[Lane], entries: Sequence[Entry]) -> frozenset[str]:
@@ -87,7 +90,12 @@ def _finished_reverts(lanes: Sequence[Lane], entries: Sequence[Entry]) -> frozen
 
 
 def _unfinished(steps: Iterator[Step], finished: Collection[str]) -> tuple[Step, ...]:
-    return tuple(dict.fromkeys(step for step in steps if step.id not in finished))
+    """Return the unfinished *steps*. A step that reverts several actions runs only at its first position."""
+    by_id: dict[str, Step] = {}
+    for step in steps:
+        if step.id not in finished:
+            by_id.setdefault(step.id, step)
+    return tuple(by_id.values())
 
 
 def _undo_steps(lane: Lane, past: History, intents: Mapping[str, str]) -> Iterator[Step]:
@@ -98,11 +106,12 @@ def _undo_steps(lane: Lane, past: History, intents: Mapping[str, str]) -> Iterat
         if step.id not in past.ended and step.id in intents and any(command.delayed for command in step.act):
             over = partial(_has_taken_effect, step=step, deadline=unix_time(intents[step.id]) + _DELAYED_EFFECT_SECONDS)
             title = f"wait for the interrupted step ({step.title})"
-            wait = Step(id=f"await/{step.id}", title=title, gate=(), act=(), done=(over,), timeout=step.timeout)
-            yield replace(wait, reads=step.reads)
+            yield VerificationStep(
+                id=f"await/{step.id}", title=title, reads=step.reads, done=(over,), timeout=step.timeout
+            )
         if revert is not None:
             yield revert
 
 
-def _has_taken_effect(facts: ClusterFacts, *, step: Step, deadline: int) -> Verdict:
+def _has_taken_effect(facts: ClusterFacts, *, step: ActionStep, deadline: int) -> Verdict:
     return MET if unix_time(facts.taken_at) >= deadline else first_unmet(step.done, facts)

@@ -11,10 +11,19 @@ from pvefleet.cluster.verdict import Check, Verdict, first_unmet, is_blocked, un
 from pvefleet.engine import manual_changes, reverts
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets
 from pvefleet.engine.journal import Entry, Header, step_history
+from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps, steps_of
 from pvefleet.engine.manual_changes import ManualChanges
 from pvefleet.engine.object_states import Observation, observe_objects, sections_for, targets_of
 from pvefleet.engine.state_machine import History, pending_steps
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import (
+    ActionStep,
+    DecisionStep,
+    OnResume,
+    Step,
+    VerificationStep,
+    actions_in,
+    is_hidden_if_done,
+)
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -54,7 +63,8 @@ class Review:
     @property
     def new_losses(self) -> tuple[str, ...]:
         """The reasons why the run's consent does not cover what the remaining steps discard."""
-        return (*self.changed.values(), *(step.unlisted_loss for _, step in self.remaining if step.unlisted_loss))
+        actions = actions_in(step for _, step in self.remaining)
+        return (*self.changed.values(), *(step.unlisted_loss for step in actions if step.unlisted_loss))
 
     def changes_since(self, shown: Review) -> Iterator[str]:
         """Yield why the consent to the earlier review *shown* does not cover what the remaining steps discard."""
@@ -73,10 +83,12 @@ class Review:
 def reads_for(header: Header, entries: Sequence[Entry], lanes: Sequence[Lane], goal: RunState) -> Reads:
     """Return the sections that :func:`review_run` needs."""
     to_run, _ = _attempt(lanes, entries, goal, now=header.started)
-    steps = [*(step for lane in to_run for step in lane.steps), *_interrupted_creations(lanes, entries)]
+    steps = [*steps_of(to_run), *_interrupted_creations(lanes, entries)]
     targets = [target for step in steps for target in step.targets]
     evidence = sections_for(targets) | manual_changes.READS if targets else Reads()
-    return evidence.union(*(step.reads | step.gate_reads if step.data_checks else step.reads for step in steps))
+    for_data_checks = (step.gate_reads for step in actions_in(steps) if step.data_checks)
+    for_decisions = (step.gate_reads for step in steps if isinstance(step, DecisionStep))
+    return evidence.union(*(step.reads for step in steps), *for_data_checks, *for_decisions)
 
 
 def _attempt(
@@ -90,12 +102,10 @@ def _attempt(
     return reverts.abort_lanes(lanes, entries), History()
 
 
-def _interrupted_creations(lanes: Sequence[Lane], entries: Sequence[Entry]) -> list[Step]:
+def _interrupted_creations(lanes: Sequence[Lane], entries: Sequence[Entry]) -> list[ActionStep]:
     """Return the steps that may have created an object which the run could not journal any more."""
     in_progress = step_history(entries).in_progress
-    steps = (
-        part for lane in lanes for step in lane.steps for part in (step, step.undo) if part and part.id in in_progress
-    )
+    steps = (step for step in actions_in(steps_and_undo_steps(lanes)) if step.id in in_progress)
     return [step for step in steps if any(target.access is Access.CREATES for target in step.targets)]
 
 
@@ -106,18 +116,17 @@ def review_run(
     evidence = ManualChanges.of_run(header, entries, facts)
     to_run, history = _attempt(lanes, entries, goal, now=facts.taken_at)
     interrupted = _interrupted_creations(lanes, entries)
-    steps = [*(step for lane in to_run for step in lane.steps), *interrupted]
+    steps = [*steps_of(to_run), *interrupted]
     recreated = {target.key: evidence.why_recreated(step, target) for step, target in targets_of(steps)}
     expected = ExpectedObjects(
         {key: recorded.state for key, recorded in evidence.recorded.items()},
         {key: why for key, why in recreated.items() if why},
     )
-    adopted = expected.adopt((step for step in interrupted if _is_done(step, facts)), facts)
+    adopted = expected.adopt((step for step in interrupted if step.is_done(facts)), facts)
     evidence = evidence.with_own_changes(adopted)
-    # A remedy is meant to follow the whole wait.
-    limited = (step for step in steps if step.id in history.in_progress and not step.remedy)
-    history = replace(history, overdue=frozenset(step.id for step in limited if evidence.stopped_for > step.timeout))
-    is_ending = any(step.act and step.id in history.acted for lane in to_run if lane.final for step in lane.steps)
+    overdue = (step.id for step in steps if step.id in history.in_progress and _is_overdue(step, evidence.stopped_for))
+    history = replace(history, overdue=frozenset(overdue))
+    is_ending = any(step.id in history.acted for step in actions_of(lane for lane in to_run if lane.final))
     reviewer = _Reviewer(evidence, expected, history, reverts=goal is not RunState.DONE, is_ending=is_ending)
     reviewed = tuple(replace(lane, steps=tuple(reviewer.review_lane(n, lane))) for n, lane in enumerate(to_run))
     confirmed = observe_objects(facts, (pair for pair in targets_of(steps) if pair[1] in reviewer.changed))
@@ -137,17 +146,20 @@ def review_run(
     )
 
 
-def _is_done(step: Step, facts: ClusterFacts) -> bool:
-    return first_unmet(step.done, facts).met
+def _is_overdue(step: Step, seconds: float) -> bool:
+    """Return whether the timeout of *step* has expired after *seconds*. A remedy is meant to follow the whole wait."""
+    if isinstance(step, DecisionStep) or (isinstance(step, ActionStep) and step.remedy):
+        return False
+    return seconds > step.timeout
 
 
-def effect_remains(facts: ClusterFacts, *, finished: Step) -> Verdict:
+def effect_remains(facts: ClusterFacts, *, finished: ActionStep) -> Verdict:
     """Check the effect of a finished step, for a later step that depends on it."""
     verdict = first_unmet(finished.done, facts)
     return verdict if verdict.met else unmet(f"it depends on the finished step '{finished.title}', but {verdict.why}")
 
 
-def _depending_on(step: Step, finished: Sequence[Step]) -> Step:
+def _depending_on(step: ActionStep, finished: Sequence[ActionStep]) -> ActionStep:
     gate: tuple[Check, ...] = (*(partial(effect_remains, finished=earlier) for earlier in finished), *step.gate)
     return replace(step, gate=gate, gate_reads=step.gate_reads.union({BASE}, *(earlier.reads for earlier in finished)))
 
@@ -180,9 +192,12 @@ class _Reviewer:
         for step in lane.steps:
             if has_stopped or step.id not in pending:
                 yield step
+            elif not isinstance(step, ActionStep):
+                self._note_pending_check(number, step)
+                yield step
             elif step is not stop and (checks := self._proof_of_manual_completion(step)):
                 yield replace(step, done=checks, settled=())
-            elif reason := why if step is stop else self._check_pending_step(number, step):
+            elif reason := why if step is stop else self._check_pending_action(number, step):
                 self.blocked.append((step, reason))
                 has_stopped = not self.reverts
                 yield self._blocked(step, reason)
@@ -192,48 +207,49 @@ class _Reviewer:
             else:
                 yield step
 
-    def _check_finished_steps(self, lane: Lane) -> tuple[Step | None, str, list[Step]]:
+    def _check_finished_steps(self, lane: Lane) -> tuple[ActionStep | None, str, list[ActionStep]]:
         """Find the finished steps whose effect is gone. Return the first step that depends on one, and the reason.
 
         Also return the finished steps that cannot be judged yet, because a later step, such as a reboot, is still at
         work. They are checked before the next command runs.
         """
-        steps = pending_steps(lane, self.history, with_finished=True)
+        steps = actions_in(pending_steps(lane, self.history, with_finished=True))
         unfinished = [(index, step) for index, step in enumerate(steps) if self._has_work(step)]
         positions = {step.id: index for index, step in enumerate(steps)}
-        stop, why, repeated, doubtful = None, "", set[str](), list[Step]()
+        stop, why, repeated, doubtful = None, "", set[str](), list[ActionStep]()
         for index, step in enumerate(steps):
-            if not step.act or step.id not in self.history.ended:
+            if step.id not in self.history.ended:
                 continue
             if (verdict := first_unmet(step.done, self.evidence.facts)).met:
                 continue
             # A temporary setting matters only until the step that restores it.
             end = positions.get(step.restored_by, len(steps))
             dependent = next((later for position, later in unfinished if index < position < end), None)
-            if step.repeatable or step.is_cleanup:
+            if step.on_resume is OnResume.REPEAT:
                 repeated |= {step.id} if dependent else set()
                 continue
+            is_required = step.on_resume is OnResume.REQUIRE
             if dependent and self._may_be_at_work(dependent):
-                doubtful += [] if step.independent else [step]
+                doubtful += [step] if is_required else []
                 continue
             if dependent or lane.final or not self.is_ending:
                 self.lapsed.append((step, verdict.why))
-            if dependent and not step.independent and stop is None:
+            if dependent and is_required and stop is None:
                 stop, why = dependent, effect_remains(self.evidence.facts, finished=step).why
         if stop is None:
             self.history = replace(self.history, ended=self.history.ended - repeated)
         return stop, why, doubtful
 
-    def _may_be_at_work(self, step: Step) -> bool:
-        verdict = first_unmet(step.done + step.settled, self.evidence.facts)
+    def _may_be_at_work(self, step: ActionStep) -> bool:
+        verdict = first_unmet(step.goal, self.evidence.facts)
         has_no_deadline = step.transfers is not None and any(command.queued for command in step.act)
         is_recent = has_no_deadline or self.evidence.stopped_for <= step.timeout
         return step.id in self.history.in_progress and is_recent and not (verdict.met or verdict.final)
 
-    def _has_work(self, step: Step) -> bool:
-        return bool(step.act) and not step.is_cleanup and step.id not in self.history.ended
+    def _has_work(self, step: ActionStep) -> bool:
+        return not step.hidden_if_done and step.id not in self.history.ended
 
-    def _proof_of_manual_completion(self, step: Step) -> tuple[Check, ...]:
+    def _proof_of_manual_completion(self, step: ActionStep) -> tuple[Check, ...]:
         """Return the checks that still apply if another task has done the step's work, and otherwise nothing.
 
         Either ``done`` or ``settled`` reads the result of the run's own task, which stays a failure.
@@ -246,21 +262,29 @@ class _Reviewer:
             return step.done if settled.final else ()
         return step.settled if settled.met and Access.DISCARDS in {target.access for target in by_task} else ()
 
-    def _why_replaced(self, step: Step) -> str:
+    def _why_replaced(self, step: ActionStep) -> str:
         facts, targets = self.evidence.facts, self._existing_targets(step)
         reasons = (self.expected.why_replaced(facts, step, target, must_exist=self.reverts) for target in targets)
         return next(filter(None, reasons), "")
 
-    def _existing_targets(self, step: Step) -> list[Target]:
+    def _existing_targets(self, step: ActionStep) -> list[Target]:
         return [target for target in checked_targets(step) if target.key not in self.to_be_created]
 
-    def _check_pending_step(self, number: int, step: Step) -> str:
+    def _follows_work(self, number: int) -> bool:
+        """Return whether the lane has a remaining step, which may still reverse an effect that exists now."""
+        return bool(self.remaining) and self.remaining[-1][0] == number
+
+    def _note_pending_check(self, number: int, step: VerificationStep | DecisionStep) -> None:
+        if not step.is_done(self.evidence.facts) or (self._follows_work(number) and not is_hidden_if_done(step)):
+            self.remaining.append((number, step))
+
+    def _check_pending_action(self, number: int, step: ActionStep) -> str:
         """Note what an unfinished step would do. Return why it must not act, or an empty string."""
         effect = first_unmet(step.done, self.evidence.facts)
         is_done = effect.met
         # An earlier step may still reverse the effect, as a shutdown does for the start that follows it.
-        follows_work = bool(self.remaining) and self.remaining[-1][0] == number
-        if is_done and (step.is_cleanup or not follows_work):
+        follows_work = self._follows_work(number)
+        if is_done and (step.hidden_if_done or not follows_work):
             return ""
         if not is_done and (why := self._why_replaced(step)):
             return why
@@ -279,10 +303,10 @@ class _Reviewer:
         self.remaining.append((number, step))
         return ""
 
-    def _blocked(self, step: Step, reason: str) -> Step:
+    def _blocked(self, step: ActionStep, reason: str) -> ActionStep:
         """Return a step that runs nothing, and at which the lane stops or which a revert leaves out."""
         never = (partial(is_blocked, reason=reason),)
         self.history = replace(self.history, in_progress=self.history.in_progress - {step.id})
         if self.reverts:
             return replace(step, data_checks=never)
-        return replace(step, gate=never, done=never, gate_timeout=0.0, data_checks=(), skip_if=None)
+        return replace(step, gate=never, done=never, gate_timeout=0.0, data_checks=())

@@ -23,10 +23,11 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, with_program_name
 from pvefleet.engine import quorum_gains, unreplicated_data
 from pvefleet.engine.journal import Entry, last_epoch
+from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.state_machine import History, Phase
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import Step, actions_in
 from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
@@ -40,7 +41,7 @@ _AFTER_FIX = "After you have fixed the cause"
 def diagnose(lanes: Sequence[Lane], outcome: Outcome[Any]) -> Fix:
     """Return the known causes of the first failed steps, with their fixes."""
     stuck = frozenset(outcome.stuck)
-    steps = [part for lane in lanes for step in lane.steps for part in (step, step.undo) if part and part.id in stuck]
+    steps = [step for step in steps_and_undo_steps(lanes) if step.id in stuck]
     causes = find_causes(steps, outcome.observe) if outcome.observe else {}
     return tuple(replace(step, command=with_program_name(step.command)) for fix in causes.values() for step in fix)
 
@@ -56,7 +57,7 @@ def find_causes(failed: Sequence[Step], observe: Callable[[Reads], ClusterFacts]
 
 def find_leftovers(lanes: Sequence[Lane], past: History, observe: Callable[[Reads], ClusterFacts]) -> dict[str, Fix]:
     """Return the repairs that a retry cannot make, by step ID. Poll only if an unfinished step can need any."""
-    steps = (part for lane in lanes for step in lane.steps for part in (step, step.undo) if part)
+    steps = actions_in(steps_and_undo_steps(lanes))
     unfinished = [step for step in steps if step.leftovers and step.id in past.in_progress]
     if not unfinished:
         return {}
@@ -71,13 +72,13 @@ def abort_if_hopeless(lanes: Sequence[Lane], outcome: Outcome[Any], entries: Seq
     The effect of such a step exists, as after a failover of its guest, but its own task has failed permanently.
     """
     acted_now = {entry.step for entry in entries if entry.epoch == last_epoch(entries) and entry.phase == Phase.INTENT}
-    steps = [step for lane in lanes for step in lane.steps if step.id in outcome.stuck and step.id not in acted_now]
+    steps = [step for step in actions_of(lanes) if step.id in outcome.stuck and step.id not in acted_now]
     if not (steps and outcome.is_open and outcome.observe and last_epoch(entries) > 1):
         return ()
     facts = outcome.observe(Reads().union(*(step.reads for step in steps)))
     for step in steps:
         settled = first_unmet(step.settled, facts)
-        if step.act and first_unmet(step.done, facts).met and settled.final and not settled.blocker:
+        if step.is_done(facts) and settled.final and not settled.blocker:
             return remark("another resume would fail at the same step, so abort the run"), suggest(
                 outcome.abort_command
             )
@@ -86,7 +87,7 @@ def abort_if_hopeless(lanes: Sequence[Lane], outcome: Outcome[Any], entries: Seq
 
 def data_protection(lanes: Sequence[Lane], outcome: Outcome[Any], accepted: Sequence[TakenRisk]) -> Fix:
     """Return what must happen before a step can act that was refused because of what Proxmox VE does after it."""
-    refused = [step for lane in lanes for step in lane.steps if outcome.phases.get(step.id) == Phase.REFUSED]
+    refused = [step for step in actions_of(lanes) if outcome.phases.get(step.id) == Phase.REFUSED]
     if outcome.observe is None:
         return ()
     findings = []

@@ -20,6 +20,7 @@ from pvefleet.engine import (
 from pvefleet.engine.blockers import with_blocker_advice
 from pvefleet.engine.identity_gates import with_identity_gates
 from pvefleet.engine.journal import TAKEN, Entry, step_history, taken_by, with_leftovers
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_advice import find_leftovers, without_repetition
@@ -31,7 +32,6 @@ from pvefleet.engine.run_report import (
 )
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.state_machine import History, Phase, Stopped
-from pvefleet.engine.steps import Lane
 
 _STATES = {Phase.STUCK: RunState.STUCK, Phase.REFUSED: RunState.STOPPED, Phase.PAUSED: RunState.PAUSED}
 """The state of a run by the phase in which a lane stopped, worst first."""

@@ -12,6 +12,7 @@ from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import Entry, Header, run_state, step_failures, step_history, steps_with_leftovers
+from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps, steps_of
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reverts import can_revert
@@ -25,7 +26,7 @@ from pvefleet.engine.run_advice import (
     without_repetition,
 )
 from pvefleet.engine.state_machine import History, Phase
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step, VerificationStep, actions_in, is_hidden_if_done
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -39,8 +40,7 @@ def unreverted_settings(entries: Sequence[Entry], lanes: Sequence[Lane]) -> tupl
     past = step_history(entries)
     return tuple(
         step.title
-        for lane in lanes
-        for step in lane.steps
+        for step in actions_of(lanes)
         if step.restored_by and step.id in past.acted and step.restored_by not in past.ended
     )
 
@@ -56,9 +56,9 @@ def leaves_nothing(entries: Sequence[Entry], lanes: Sequence[Lane]) -> bool:
     for lane in lanes:
         half_done = False
         for step in lane.steps:
-            if step.verifies and step.id in failed:
+            if isinstance(step, VerificationStep) and step.closes_run and step.id in failed:
                 half_done = False
-            elif step.id in past.acted and step.act and not step.atomic:
+            elif isinstance(step, ActionStep) and step.id in past.acted and not step.atomic:
                 half_done = True
         if half_done:
             return False
@@ -67,24 +67,16 @@ def leaves_nothing(entries: Sequence[Entry], lanes: Sequence[Lane]) -> bool:
 
 def all_commands_succeeded(past: History, lanes: Sequence[Lane]) -> bool:
     """Check that the whole change was made, so that only steps without commands can have failed."""
-    # A cleanup step that had nothing to do leaves no journal entry.
-    needed = (
-        step for lane in lanes for step in lane.steps if step.act and (step.id in past.acted or not step.is_cleanup)
-    )
+    # A hidden step that had nothing to do leaves no journal entry.
+    needed = (step for step in actions_of(lanes) if step.id in past.acted or not step.hidden_if_done)
     return all(step.id in past.ended for step in needed)
 
 
 def irreversible_steps(past: History, lanes: Sequence[Lane]) -> tuple[Step, ...]:
     """Return the steps that have acted and cannot be undone."""
-    restoring = {step.restored_by for lane in lanes for step in lane.steps}
-    return tuple(
-        step
-        for lane in lanes
-        for step in lane.steps
-        if step.act
-        and step.id in past.acted
-        and not (step.undo or step.restored_by or step.is_cleanup or step.id in restoring)
-    )
+    actions = actions_of(lanes)
+    restoring = {step.restored_by for step in actions}
+    return tuple(step for step in actions if step.id in past.acted and not step.revert and step.id not in restoring)
 
 
 def steps_not_undone(entries: Sequence[Entry], lanes: Sequence[Lane]) -> tuple[str, ...]:
@@ -92,18 +84,18 @@ def steps_not_undone(entries: Sequence[Entry], lanes: Sequence[Lane]) -> tuple[s
     irreversible = (step.id for step in irreversible_steps(step_history(entries), lanes))
     skipped = {step.id for step, _ in _skipped_reverts(entries, lanes)}
     kept = (
-        step.id for lane in lanes for step in lane.steps if {step.restored_by, step.undo and step.undo.id} & skipped
+        step.id for step in actions_of(lanes) if step.revert and step.revert.step and step.revert.step.id in skipped
     )
     return tuple(dict.fromkeys((*irreversible, *kept, *steps_with_leftovers(entries))))
 
 
-def _skipped_reverts(entries: Sequence[Entry], lanes: Sequence[Lane]) -> list[tuple[Step, str]]:
+def _skipped_reverts(entries: Sequence[Entry], lanes: Sequence[Lane]) -> list[tuple[ActionStep, str]]:
     """Return the steps that a data check has skipped, each with the reason."""
-    steps = {part.id: part for lane in lanes for step in lane.steps for part in (step, step.undo) if part}
+    steps = {step.id: step for step in actions_in(steps_and_undo_steps(lanes))}
     return [
         (steps[name], entry.why)
         for name, entry in _last_entries(entries).items()
-        if entry.phase == Phase.SKIPPED and entry.why and name in steps and steps[name].act
+        if entry.phase == Phase.SKIPPED and entry.why and name in steps
     ]
 
 
@@ -119,10 +111,10 @@ def _advice_from_steps(outcome: Outcome[Any], entries: Sequence[Entry], lanes: S
 
 
 def reported_steps(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Step, ...]:
-    """Return the steps to report, which excludes cleanup steps that had nothing to do."""
+    """Return the steps to report, which excludes hidden steps that had nothing to do."""
     last = _last_entries(entries)
     acted = {name for name, entry in last.items() if entry.phase != Phase.ALREADY}
-    return tuple(step for lane in lanes for step in lane.steps if not step.is_cleanup or step.id in acted)
+    return tuple(step for step in steps_of(lanes) if not is_hidden_if_done(step) or step.id in acted)
 
 
 def build_run_report(
@@ -137,9 +129,9 @@ def build_run_report(
     """Return the report of a run with these *lanes* and additional *notes*. With *observe*, the report may poll."""
     last = _last_entries(entries)
     known = {step.id for lane in lanes for step in lane.steps}
-    undoing = {step.undo.id: step.undo.title for lane in lanes for step in lane.steps if step.undo}
+    undoing = {step.undo.id: step.undo.title for step in actions_of(lanes) if step.undo}
     steps = [
-        _step(step.id, step.title, last.get(step.id), check_only=not step.act)
+        _step(step.id, step.title, last.get(step.id), check_only=not isinstance(step, ActionStep))
         for step in reported_steps(lanes, entries)
     ]
     steps += [_step(name, undoing.get(name, name), entry) for name, entry in last.items() if name not in known]
@@ -215,7 +207,7 @@ def _outcome(
 def _pending_repairs(entries: Sequence[Entry], lanes: Sequence[Lane]) -> Fix:
     """Return the repair of each step that has failed and has not been completed since."""
     failed = {entry.step for entry in entries if entry.phase == Phase.STUCK} - step_history(entries).ended
-    return tuple(repair for lane in lanes for step in lane.steps if step.id in failed for repair in step.repair)
+    return tuple(repair for step in actions_of(lanes) if step.id in failed for repair in step.repair)
 
 
 def _results(entries: Sequence[Entry]) -> dict[str, list[str]]:
@@ -239,13 +231,15 @@ def _run_duration(entries: Sequence[Entry]) -> int | None:
         return None
 
 
+def _is_lasting(step: ActionStep) -> bool:
+    return step.revert is None or (step.revert.step is not None and not step.revert.is_temporary)
+
+
 def _kept_by_abort(past: History, lanes: Sequence[Lane]) -> tuple[str, ...]:
     """Return a line each for the completed and the incomplete changes that aborting a run leaves in place."""
-    steps = [step for lane in lanes for step in lane.steps if step.act and step.id in past.acted]
+    steps = [step for step in actions_of(lanes) if step.id in past.acted]
     reverting = {step.restored_by for step in steps}
-    kept = [
-        step for step in steps if not (step.restored_by or step.temporary or step.is_cleanup or step.id in reverting)
-    ]
+    kept = [step for step in steps if _is_lasting(step) and step.id not in reverting]
     groups = {
         "completed and not reverted": [step.title for step in kept if step.id in past.ended],
         "started and possibly incomplete": [step.title for step in kept if step.id not in past.ended],

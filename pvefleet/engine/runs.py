@@ -36,6 +36,7 @@ from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.journal import FORMAT, OBJECTS, TAKEN, Header, step_history, taken_by
 from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.engine.lanes import Lane, steps_and_undo_steps
 from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.object_states import Observation, clocks_of, observe_objects, sections_for, targets_of
 from pvefleet.engine.planning import Planned, plan_reads, plan_with_retry
@@ -53,7 +54,7 @@ from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.step_guard import with_step_guard
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import Step
 from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -135,7 +136,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
 
 def _planned_objects(planned: Planned, poller: Poller) -> Observation:
     """Return the targets of the plan as the operator saw them. Poll only if the plan's facts do not show them."""
-    steps = (part for lane in planned.lanes for step in lane.steps for part in (step, step.undo) if part)
+    steps = steps_and_undo_steps(planned.lanes)
     targets = list(targets_of(steps))
     reads = sections_for([target for _, target in targets])
     have = {

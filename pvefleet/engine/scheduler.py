@@ -28,6 +28,7 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.identity_gates import ExpectedObjects
 from pvefleet.engine.journal import AWAITED, OBJECTS, Entry, Header
+from pvefleet.engine.lanes import Lane, steps_of
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.poll_pacing import MANY_LANES, PollPacer
@@ -40,6 +41,7 @@ from pvefleet.engine.state_machine import (
     AwaitGate,
     Delayed,
     Effect,
+    Failed,
     History,
     NotRun,
     Observe,
@@ -52,7 +54,7 @@ from pvefleet.engine.state_machine import (
     drive_lane,
 )
 from pvefleet.engine.step_execution import StepExecution
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step, actions_in, commands_of, is_hidden_if_done
 from pvefleet.engine.unreplicated_data import HA_UNREAD, DataGuard
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
@@ -141,9 +143,7 @@ class Scheduler:
 
     def number_steps(self, lanes: Sequence[Lane]) -> Collection[str]:
         """Number the steps of *lanes* for the progress events, and return the IDs of the steps that count."""
-        counted = (
-            step.id for lane in lanes for step in lane.steps if not step.is_cleanup or step.id in self.shown_steps
-        )
+        counted = (step.id for step in steps_of(lanes) if not is_hidden_if_done(step) or step.id in self.shown_steps)
         self._lanes, self._position = lanes, {name: number for number, name in enumerate(counted, 1)}
         return self._position.keys()
 
@@ -211,15 +211,21 @@ class Scheduler:
 
     def _record(self, players: Sequence[_RunningLane]) -> None:
         records = [player.effect for player in players if isinstance(player.effect, Record)]
-        # A cleanup step that had nothing to do is not journaled, and is reported only if it was shown before.
-        journaled = [record for record in records if not (record.step.is_cleanup and record.phase is Phase.ALREADY)]
+        # A hidden step that had nothing to do is not journaled, and is reported only if it was shown before.
+        journaled = [
+            record for record in records if not (is_hidden_if_done(record.step) and record.phase is Phase.ALREADY)
+        ]
         # An outcome can be observed again, so it is buffered and written with the next entry, before any other action.
         self._unwritten += [self.new_entry(record.step.id, record.phase, record.why) for record in journaled]
         if facts := self.poller.latest:
             finished = (record.step for record in records if record.phase in (Phase.DONE, Phase.ALREADY))
             self.journal_objects(self.expected.adopt(finished, facts))
         for record in records:
-            if record.phase is not Phase.ALREADY or not record.step.is_cleanup or record.step.id in self.shown_steps:
+            if (
+                record.phase is not Phase.ALREADY
+                or not is_hidden_if_done(record.step)
+                or record.step.id in self.shown_steps
+            ):
                 self._emit("step", record.step, phase=record.phase, why=record.why)
         for player in players:
             player.send(None)
@@ -231,11 +237,12 @@ class Scheduler:
                 player.send(Pausing("not started, because another step of this run has stopped"))
             return
         steps = [player.effect.step for player in players if isinstance(player.effect, Act)]
-        if self.split_brain.reason and any(step.act for step in steps):
+        actions = actions_in(steps)
+        if self.split_brain.reason and actions:
             for player in players:
                 player.send(NotRun(self.split_brain.reason))
             return
-        if self._locks.wait(steps, lambda step, why, left: self._emit("waiting", step, why=why, left=left)):
+        if self._locks.wait(actions, lambda step, why, left: self._emit("waiting", step, why=why, left=left)):
             for player in players:
                 player.send(Delayed())
             return
@@ -245,19 +252,15 @@ class Scheduler:
         before = [entry.line for entry in self._unwritten]
         for step in steps:
             self._emit("step", step, phase=Phase.INTENT)
-        executions = [
-            StepExecution(step, self.new_entry(step.id, Phase.INTENT), step_execution.command_batches(step))
-            for step in steps
-        ]
+        intents = {step.id: self.new_entry(step.id, Phase.INTENT) for step in steps}
+        executions = [StepExecution(step, intents[step.id], step_execution.command_batches(step)) for step in actions]
         # The nodes that act write the buffered entries together with the intent, in the script that runs the commands.
         active = {batch[0] for execution in executions for batch in execution.next_batches}
         # The other nodes need the intent of a revertible step, because its effect may outlive the acting node.
-        local_only: list[Entry] = []
-        for execution in executions:
-            is_revertible = execution.step.undo or execution.step.restored_by
-            (self._unwritten if is_revertible else local_only).append(execution.intent)
+        revertible = {step.id for step in actions if step.revert and step.revert.step}
+        self._unwritten += [intent for name, intent in intents.items() if name in revertible]
         self._flush_journal(exclude=active)
-        self._write_locally(local_only)
+        self._write_locally([intent for name, intent in intents.items() if name not in revertible])
         self.poller.invalidate()
         self._pace.record_action(self.context.time.monotonic(), running_tasks=queued_tasks.parallel_task_count(steps))
         missed = step_execution.execute_steps(
@@ -265,9 +268,12 @@ class Scheduler:
         )
         if before:
             self.incomplete_copies = (self.incomplete_copies - active) | missed
-        for player, execution in zip(players, executions, strict=True):
+        answers: dict[str, NotRun | Failed | None] = {}
+        for execution in executions:
             retries = self._locks.grant_retry(execution.step, execution.answer or "")
-            player.send(Delayed() if retries else execution.answer)
+            answers[execution.step.id] = Delayed() if retries else execution.answer
+        for player, step in zip(players, steps, strict=True):
+            player.send(answers.get(step.id))
 
     def _refuse_data_loss(self, players: Sequence[_RunningLane], steps: Sequence[Step]) -> bool:
         """Answer the lanes whose steps endanger unreplicated data, and return whether there were any."""
@@ -280,7 +286,7 @@ class Scheduler:
     def _refuse_unsafe_starts(self, players: Sequence[_RunningLane], steps: Sequence[Step]) -> bool:
         """Check the starts that follow if *steps* give quorum. Return whether a lane was answered and must not act."""
         for player, step in zip(players, steps, strict=True):
-            if step.gives_quorum is None:
+            if not isinstance(step, ActionStep) or step.gives_quorum is None:
                 continue
             if step.id in self._checked_starts:
                 self._checked_starts.remove(step.id)
@@ -298,7 +304,7 @@ class Scheduler:
 
     def _add_late_nodes(self, steps: Sequence[Step]) -> dict[str, str]:
         """Take the lease on the nodes of *steps* that lack it. Return the reason for each node where that failed."""
-        late = {command.node for step in steps for command in step.act} - {node.name for node in self.holders}
+        late = {command.node for step in steps for command in commands_of(step)} - {node.name for node in self.holders}
         if not late:
             return {}
         facts, failures = self.poller.poll(Reads()), {}
@@ -358,7 +364,8 @@ class Scheduler:
         for player in players:
             effect, settling = player.effect, player.settling
             # A step whose checks pass and only have to stay stable needs no watch.
-            if isinstance(effect, Settle) and (settling is None or settling.passing_since is None):
+            is_passing = settling is not None and settling.passing_since is not None
+            if isinstance(effect, Settle) and isinstance(effect.step, ActionStep) and not is_passing:
                 watches.update((watch.node, watch) for watch in effect.step.watch)
         if not watches:
             return 0.0
@@ -453,7 +460,7 @@ class Scheduler:
         return entry
 
     def _emit(self, event: str, step: Step, *, phase: str = "", why: str = "", left: float | None = None) -> None:
-        if step.is_cleanup and step.id not in self._position:
+        if is_hidden_if_done(step) and step.id not in self._position:
             self.shown_steps.add(step.id)
             self.number_steps(self._lanes)
         self.context.on_event(
@@ -468,7 +475,7 @@ class Scheduler:
                 left=left,
                 number=self._position.get(step.id, 0),
                 count=len(self._position),
-                check_only=not step.act,
+                check_only=not isinstance(step, ActionStep),
             )
         )
 

@@ -10,7 +10,7 @@ from pvefleet.cluster.verdict import Check, Verdict, first_unmet, unmet
 from pvefleet.core.formatting import duration
 from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.engine.state_machine import AwaitGate, Effect, Settle
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, DecisionStep, Step
 from pvefleet.engine.transfer_watch import TransferWatch
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS
@@ -80,7 +80,8 @@ class Settling:
         was_final, self._was_final = self._was_final, verdict.final
         self.why = verdict.why
         if verdict.met:
-            steady_value = self.step.steady(facts) if self.step.steady else None
+            steady = None if isinstance(self.step, DecisionStep) else self.step.steady
+            steady_value = steady(facts) if steady else None
             if self.passing_since is None or steady_value != self._steady:
                 self.passing_since, self._steady = began, steady_value
                 self._duration_text = self._how_long(began, now)
@@ -108,7 +109,8 @@ class Settling:
     def _how_long(self, began: float, now: float) -> str:
         if began - self.start >= _MIN_REPORTED_SECONDS:
             return f"after {_format_seconds(began - self.start)}"
-        return f"within {_format_seconds(now - self.start)}" if self.step.timed else ""
+        is_measurement = isinstance(self.step, ActionStep) and self.step.timed
+        return f"within {_format_seconds(now - self.start)}" if is_measurement else ""
 
     def may_end(self, now: float) -> bool:
         """Check whether a poll that starts now may be the last: the first poll, or the end of a stability period."""
@@ -148,8 +150,9 @@ def wait_state(effect: Effect | None, now: float) -> Settling | None:
     match effect:
         case Settle(step):
             watch = TransferWatch(step.transfers) if step.transfers else None
-            return Settling(step, effect.checks, now, step.timeout, step.stable_for, watch=watch)
-        case AwaitGate(step):
-            watch = TransferWatch(step.gate_transfers) if step.gate_transfers else None
-            return Settling(step, step.gate, now, step.gate_timeout, effect.stable_for, confirm_final=True, watch=watch)
+            return Settling(step, step.goal, now, effect.timeout, step.stable_for, watch=watch)
+        case AwaitGate(gated):
+            watch = TransferWatch(gated.gate_transfers) if gated.gate_transfers else None
+            checks, timeout = gated.preconditions, gated.gate_timeout
+            return Settling(gated, checks, now, timeout, effect.stable_for, confirm_final=True, watch=watch)
     return None

@@ -2,17 +2,27 @@
 
 The caller performs each effect and sends back the result: facts, a verdict or None. The caller may be killed at any
 effect; another process then continues from the journal.
+
+An action or a verification passes through five phases, each of which may end the step:
+
+1. *Resume:* if the step was interrupted while acting, wait for its checks, because its commands may still be running.
+2. *Need:* poll the nodes. The step is complete if its ``done`` checks pass, and skipped if a data check fails.
+3. *Gate:* evaluate the gate, and wait for it up to ``gate_timeout``. If it fails, the step is *refused*.
+4. *Act:* journal the intent and run the commands.
+5. *Verify:* poll until ``done`` and ``settled`` pass. If they do not, try the remedy and the verbose retry; the step is
+   then *stuck*. After a transient failure, a step with a ``gate_timeout`` returns to phase 3.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
-from pvefleet.cluster.verdict import Blocker, Check, Verdict, first_unmet
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.cluster.verdict import Blocker, Verdict, first_unmet, unmet
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Step, StepWithGoal, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS
 from pvefleet.facts.observation import ProblemKind, observations_in
@@ -70,18 +80,18 @@ class Act:
     decide.
     """
 
-    step: Step
+    step: StepWithGoal
 
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Effect: poll until all checks have passed for the step's ``stable_for``, and send back the last verdict.
+    """Effect: poll until the step's goal has held for its ``stable_for`` or *timeout* expires; send back the verdict.
 
     *next_reads* holds the sections that the next step needs first. A poll that may be the last one reads these too.
     """
 
-    step: Step
-    checks: tuple[Check, ...]
+    step: StepWithGoal
+    timeout: float
     next_reads: Reads = frozenset()
 
 
@@ -164,76 +174,168 @@ class CutShort(Failed):
     """A command has failed, and the step's remaining commands were skipped."""
 
 
-def pending_steps(lane: Lane, history: History, *, with_finished: bool = False) -> list[Step]:
-    """Return the steps that an attempt drives: the unfinished steps, and the finished steps that only check.
+@dataclass(frozen=True, slots=True)
+class _Ending:
+    """How a step ends: the phase to journal, and why."""
 
-    A step with ``restored_by`` is omitted once the restoring step has started. *with_finished* adds the finished steps
-    with commands whose effect should still exist.
+    phase: Phase
+    why: str = ""
+    blocker: Blocker | None = None
+
+
+def pending_steps(lane: Lane, history: History, *, with_finished: bool = False) -> list[Step]:
+    """Return the steps that an attempt drives: the unfinished steps, and the finished verifications.
+
+    *with_finished* adds the finished actions whose effect should still exist.
     """
-    started = history.acted | history.ended
-    return [
-        step
-        for step in lane.steps
-        if not (step.restored_by in started or step.id in history.skipped)
-        and not (step.id in history.ended and (step.trust_journal or (step.act and not with_finished)))
-    ]
+    return [step for step in lane.steps if _is_pending(step, history, with_finished)]
+
+
+def _is_pending(step: Step, history: History, with_finished: bool) -> bool:
+    if step.id in history.skipped:
+        return False
+    # A temporary setting is not made again once its revert has started.
+    if isinstance(step, ActionStep) and step.restored_by in history.acted | history.ended:
+        return False
+    if step.id not in history.ended:
+        return True
+    if isinstance(step, DecisionStep) or step.on_resume is OnResume.TRUST_JOURNAL:
+        return False
+    return with_finished or isinstance(step, VerificationStep)
 
 
 def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped | None]:
     """Yield the effects of a lane in order. Return where the lane stopped, or None if it completed.
 
-    On resume, a step with an intent but no outcome is waited for first, because its commands may still be running.
-    A finished step never acts again. If it has no commands, its checks must still pass.
+    A finished action never acts again. The checks of a finished verification must still pass.
     """
-    steps, skipped = pending_steps(lane, history), set(history.skipped)
-    # Nothing acts between two finished checks, so one poll serves them all.
-    reads = Reads().union(*(step.reads for step in steps if step.id in history.ended))
+    steps = pending_steps(lane, history)
+    decisions = (step for step in lane.steps if isinstance(step, DecisionStep))
+    to_skip = {name for decision in decisions if decision.id in history.skipped for name in decision.skips}
+    # Nothing acts between two finished verifications, so one poll serves them all.
+    finished_reads = Reads().union(*(step.reads for step in steps if step.id in history.ended))
     facts: ClusterFacts | None = None
     for index, step in enumerate(steps):
-        if step.skipped_with in skipped:
-            yield Record(step, Phase.SKIPPED)
-            continue
-        if step.skip_if is not None:
-            if undecided := (yield from _decide(step, step.skip_if, skipped)):
-                return undecided
-            continue
-        if step.id in history.ended:
-            if facts is None:
-                facts = yield Observe(step, reads)
-            if first_unmet(step.done, facts).met:
-                continue
-        following = (next_step for next_step in steps[index + 1 : index + 2] if next_step.allow_cached_facts)
-        ahead = Reads().union(*(next_step.reads | next_step.gate_reads for next_step in following))
-        stopped = yield from _drive_step(step, ahead, history)
-        if stopped is not None:
-            return stopped
-        facts = None
+        if step.id in to_skip:
+            ending = _Ending(Phase.SKIPPED)
+        elif isinstance(step, DecisionStep):
+            ending = yield from _decide(step)
+            if ending.phase is Phase.SKIPPED:
+                to_skip.update(step.skips)
+        else:
+            if step.id in history.ended:
+                facts = facts or (yield Observe(step, finished_reads))
+                if step.is_done(facts):
+                    continue
+            ending = yield from _drive_step(step, _reads_ahead(steps[index + 1 :]), history)
+            facts = None
+        yield Record(step, ending.phase, ending.why)
+        if ending.phase not in COMPLETED_PHASES:
+            return Stopped(step, ending.phase, ending.why, ending.blocker)
     return None
 
 
-def _decide(step: Step, skip_if: Check, skipped: set[str]) -> Generator[Effect, Any, Stopped | None]:
-    """Make a step's decision on a poll that passes its gate, and add the step to *skipped* if *skip_if* is met."""
-    observe = Observe(step, step.reads | step.gate_reads)
-    facts = yield observe
+def _reads_ahead(following: Sequence[Step]) -> Reads:
+    """Return the sections that the next step needs, if it may take them from the last poll of the current step."""
+    if following and not isinstance(following[0], DecisionStep) and following[0].allow_cached_facts:
+        return following[0].all_reads
+    return Reads()
+
+
+def _decide(step: DecisionStep) -> Generator[Effect, Any, _Ending]:
+    """Make a decision on a poll that passes its gate."""
+    facts = yield Observe(step, step.all_reads)
     gate = first_unmet(step.gate, facts)
-    if not gate.met and (gate := (yield AwaitGate(step, 0.0))).met:
-        facts = yield observe
-        gate = first_unmet(step.gate, facts)
     if not gate.met:
-        return (yield from _stop(step, Phase.REFUSED, gate.why, gate.blocker))
-    verdict = skip_if(facts)
-    if verdict.met:
-        skipped.add(step.id)
-    yield Record(step, Phase.SKIPPED if verdict.met else Phase.ALREADY, verdict.why)
-    return None
+        gate = yield AwaitGate(step, 0.0)
+        if gate.met:
+            facts = yield Observe(step, step.all_reads)
+            gate = first_unmet(step.gate, facts)
+    if not gate.met:
+        return _Ending(Phase.REFUSED, gate.why, gate.blocker)
+    verdict = step.skip_if(facts)
+    return _Ending(Phase.SKIPPED if verdict.met else Phase.ALREADY, verdict.why)
 
 
-def _is_inconclusive(step: Step, facts: ClusterFacts) -> bool:
+def _drive_step(step: StepWithGoal, next_reads: Reads, history: History) -> Generator[Effect, Any, _Ending]:
+    """Take an action or a verification through the five phases."""
+    settle = Settle(step, step.timeout, next_reads)
+    interrupted: Verdict | None = None
+    if step.id in history.in_progress:
+        interrupted = yield from _resume(settle, is_overdue=step.id in history.overdue)
+        if interrupted.met:
+            return _Ending(Phase.DONE)
+
+    facts = yield from _check_need(step, interrupted)
+    if isinstance(facts, _Ending):
+        return facts
+
+    gate = yield from _evaluate_gate(step, facts)
+    failure = Phase.REFUSED
+    for delay in _RETRY_DELAYS:
+        if ending := (yield from _pass_gate(step, gate, delay, failure)):
+            return ending
+
+        error = yield from _act(step, delay, failure)
+        if isinstance(error, _Ending):
+            return error
+
+        verdict = yield from _verify(settle, error)
+        if verdict.met:
+            return _Ending(Phase.DONE, verdict.why)
+        failure = Phase.REFUSED if verdict.undone else Phase.STUCK
+        # Before another attempt, the gate must pass again.
+        gate = unmet(f"{verdict.why}; {error}" if error else verdict.why)
+        if not (verdict.transient and step.gate_timeout):
+            return _Ending(failure, gate.why)
+    return _Ending(failure, f"{gate.why}, after {len(_RETRY_DELAYS)} attempts")
+
+
+def _resume(settle: Settle, *, is_overdue: bool) -> Generator[Effect, Any, Verdict]:
+    """Phase 1: wait for the effect of an interrupted attempt."""
+    if is_overdue and (yield from _had_no_effect(settle.step)):
+        settle = _shortened(settle)
+    return (yield from _settle(settle))
+
+
+def _had_no_effect(step: StepWithGoal) -> Generator[Effect, Any, bool]:
+    """Poll whether the step's effect is missing, and neither a task nor a booting node can still bring it."""
+    facts = yield Observe(step, step.all_reads | ({TASKS, TRANSFERS} if step.transfers else {TASKS}))
+    tasks = (node.detached.value if node.detached else None for node in facts.nodes)
+    is_idle = all(found is not None and not any(task.running for task in found) for found in tasks)
+    # A transfer may be the work of HA or of the replication scheduler.
+    if step.transfers and step.transfers.may_be_running(facts):
+        is_idle = False
+    return not step.is_done(facts) and (is_idle or first_unmet(step.gate, facts).met)
+
+
+def _check_need(step: StepWithGoal, interrupted: Verdict | None) -> Generator[Effect, Any, ClusterFacts | _Ending]:
+    """Phase 2: return the facts for the gate, or how the step ends if it must not act.
+
+    *interrupted* is the verdict of phase 1, if that has run.
+    """
+    facts: ClusterFacts = yield Observe(step, step.all_reads, allow_cached=step.allow_cached_facts)
+    if _is_inconclusive(step, facts):
+        facts = yield Observe(step, step.all_reads)
+    if step.is_done(facts):
+        if interrupted is None:
+            return _already_done(step, facts)
+        unsettled = first_unmet(step.goal, facts)
+        return _Ending(Phase.STUCK, unsettled.why or interrupted.why, unsettled.blocker)
+    if _data_loss(step, facts):
+        # A skip is final, so a second poll must confirm it.
+        facts = yield Observe(step, step.all_reads)
+        if why := _data_loss(step, facts):
+            return _Ending(Phase.SKIPPED, why)
+    return facts
+
+
+def _is_inconclusive(step: StepWithGoal, facts: ClusterFacts) -> bool:
     """Return whether this single poll would refuse the step although one of its sources timed out or failed.
 
     A step that requires a period of stability gets no second poll, and neither does a sign of life.
     """
-    if step.gate_timeout or step.stable_for or step.allow_cached_facts or first_unmet(step.done, facts).met:
+    if step.gate_timeout or step.stable_for or step.allow_cached_facts or step.is_done(facts):
         return False
     gate = first_unmet(step.gate, facts)
     if gate.met or gate.final or any(proof.alive for proof in facts.proofs):
@@ -242,122 +344,107 @@ def _is_inconclusive(step: Step, facts: ClusterFacts) -> bool:
     return not kinds.isdisjoint({ProblemKind.TIMED_OUT, ProblemKind.FAILED})
 
 
-def _data_loss(step: Step, facts: ClusterFacts) -> str:
+def _already_done(step: StepWithGoal, facts: ClusterFacts) -> _Ending:
+    if isinstance(step, VerificationStep) and step.note:
+        return _Ending(Phase.ALREADY, step.note(facts))
+    return _Ending(Phase.ALREADY)
+
+
+def _data_loss(step: StepWithGoal, facts: ClusterFacts) -> str:
     """Return why a data check skips the step. While the gate fails too, the cause may be the same and may clear."""
+    if not isinstance(step, ActionStep):
+        return ""
     verdict = first_unmet(step.data_checks, facts)
     return verdict.why if not verdict.met and (verdict.final or first_unmet(step.gate, facts).met) else ""
 
 
-def _drive_step(step: Step, next_reads: Reads, history: History) -> Generator[Effect, Any, Stopped | None]:
-    settle, in_progress = Settle(step, step.done + step.settled, next_reads), step.id in history.in_progress
-    if in_progress:
-        had_no_effect = step.id in history.overdue and (yield from _had_no_effect(step))
-        verdict = yield from _settle(_shortened(settle) if had_no_effect else settle)
-        if verdict.met:
-            yield Record(step, Phase.DONE)
-            return None
-    reads = step.reads | step.gate_reads
-    facts = yield Observe(step, reads, allow_cached=step.allow_cached_facts)
-    if _is_inconclusive(step, facts):
-        facts = yield Observe(step, reads)
-    if first_unmet(step.done, facts).met:
-        if in_progress:
-            unsettled = first_unmet(step.settled, facts)
-            return (yield from _stop(step, Phase.STUCK, unsettled.why or verdict.why, unsettled.blocker))
-        yield Record(step, Phase.ALREADY)
-        return None
-    if _data_loss(step, facts) and (why := _data_loss(step, facts := (yield Observe(step, reads)))):
-        yield Record(step, Phase.SKIPPED, why)
-        return None
-    step = replace(step, gate=step.gate + step.data_checks) if step.data_checks else step
-    gate, failure_phase = first_unmet(step.gate, facts), Phase.REFUSED
-    may_clear = gate.needs_second_poll if gate.final else step.allow_cached_facts or gate.transient
-    if may_clear and not (gate.met or step.gate_timeout or step.stable_for):
-        # Poll again in case the problem has cleared, unless the step requires a period of stability.
-        gate = first_unmet(step.gate, (yield Observe(step, reads)))
-    for pause in _RETRY_DELAYS:
+def _evaluate_gate(step: StepWithGoal, facts: ClusterFacts) -> Generator[Effect, Any, Verdict]:
+    """Phase 3: return the gate's verdict. A failure that may have cleared gets a second poll.
+
+    A step that waits for its gate needs no second poll, and a step that requires a period of stability gets none.
+    """
+    gate = first_unmet(step.preconditions, facts)
+    if gate.met or step.gate_timeout or step.stable_for:
+        return gate
+    may_have_cleared = gate.needs_second_poll if gate.final else step.allow_cached_facts or gate.transient
+    if may_have_cleared:
+        return first_unmet(step.preconditions, (yield Observe(step, step.all_reads)))
+    return gate
+
+
+def _pass_gate(
+    step: StepWithGoal, gate: Verdict, delay: float, failure: Phase
+) -> Generator[Effect, Any, _Ending | None]:
+    """Phase 3: wait until a failed *gate* has passed for *delay* seconds. Return how the step ends, or None to act."""
+    if not gate.met and step.gate_timeout:
+        gate = yield AwaitGate(step, delay)
+        # The operation that blocked the gate may have done this step's work, and so closed the gate permanently.
+        if gate.met or gate.final:
+            facts = yield Observe(step, step.all_reads, allow_cached=True)
+            if step.is_done(facts):
+                return _already_done(step, facts)
+    return None if gate.met else _Ending(failure, gate.why, gate.blocker)
+
+
+def _act(step: StepWithGoal, delay: float, failure: Phase) -> Generator[Effect, Any, _Ending | Failed | None]:
+    """Phase 4: run the commands. Return the error of a failed command, or how the step ends if nothing was run."""
+    outcome: NotRun | Failed | None = yield Act(step)
+    while isinstance(outcome, Delayed):
+        facts = yield Observe(step, step.all_reads)
+        if step.is_done(facts):
+            return _already_done(step, facts)
+        gate = first_unmet(step.preconditions, facts)
         if not gate.met and step.gate_timeout:
-            gate = yield AwaitGate(step, pause)
-            # The operation that blocked the gate may have done this step's work, and so closed the gate permanently.
-            if (gate.met or gate.final) and first_unmet(step.done, (yield Observe(step, reads, allow_cached=True))).met:
-                yield Record(step, Phase.ALREADY)
-                return None
+            gate = yield AwaitGate(step, delay)
         if not gate.met:
-            return (yield from _stop(step, failure_phase, gate.why, gate.blocker))
-        outcome: NotRun | Failed | None = yield Act(step)
-        while isinstance(outcome, Delayed):
-            facts = yield Observe(step, reads)
-            if first_unmet(step.done, facts).met:
-                yield Record(step, Phase.ALREADY)
-                return None
-            gate = first_unmet(step.gate, facts)
-            if not gate.met and step.gate_timeout:
-                gate = yield AwaitGate(step, pause)
-            if not gate.met:
-                return (yield from _stop(step, failure_phase, gate.why, gate.blocker))
-            outcome = yield Act(step)
-        if isinstance(outcome, Withheld):
-            yield Record(step, Phase.SKIPPED, str(outcome))
-            return None
-        if isinstance(outcome, NotRun):
-            return (
-                yield from _stop(step, Phase.PAUSED if isinstance(outcome, Pausing) else Phase.REFUSED, str(outcome))
-            )
-        verdict = yield from _settle(_shortened(settle) if isinstance(outcome, CutShort) else settle)
-        if not verdict.met:
-            verdict = yield from _retry_verbosely(step, settle, verdict)
-        if verdict.met:
-            yield Record(step, Phase.DONE, verdict.why)
-            return None
-        failure_phase = Phase.REFUSED if verdict.undone else Phase.STUCK
-        why = f"{verdict.why}; {outcome}" if outcome else verdict.why
-        if not (verdict.transient and step.gate_timeout):
-            return (yield from _stop(step, failure_phase, why))
-        # Before the next attempt, wait for the gate and then for the retry delay.
-        gate = Verdict(False, why)
-    return (yield from _stop(step, failure_phase, f"{gate.why}, after {len(_RETRY_DELAYS)} attempts"))
+            return _Ending(failure, gate.why, gate.blocker)
+        outcome = yield Act(step)
+    if isinstance(outcome, Withheld):
+        return _Ending(Phase.SKIPPED, str(outcome))
+    if isinstance(outcome, Pausing):
+        return _Ending(Phase.PAUSED, str(outcome))
+    if isinstance(outcome, NotRun):
+        return _Ending(Phase.REFUSED, str(outcome))
+    return outcome
 
 
-def _had_no_effect(step: Step) -> Generator[Effect, Any, bool]:
-    """Poll whether the step's effect is missing, and neither a task nor a booting node can still bring it."""
-    facts = yield Observe(step, step.reads | step.gate_reads | ({TASKS, TRANSFERS} if step.transfers else {TASKS}))
-    tasks = (node.detached.value if node.detached else None for node in facts.nodes)
-    is_idle = all(found is not None and not any(task.running for task in found) for found in tasks)
-    # A transfer may be the work of HA or of the replication scheduler.
-    if step.transfers and step.transfers.may_be_running(facts):
-        is_idle = False
-    return not first_unmet(step.done, facts).met and (is_idle or first_unmet(step.gate, facts).met)
+def _verify(settle: Settle, error: Failed | None) -> Generator[Effect, Any, Verdict]:
+    """Phase 5: wait for the step's goal, and try the verbose retry if it is missed."""
+    verdict = yield from _settle(_shortened(settle) if isinstance(error, CutShort) else settle)
+    if verdict.met:
+        return verdict
+    return (yield from _retry_verbosely(settle, verdict))
 
 
 def _shortened(settle: Settle) -> Settle:
     """Return *settle* without the long wait for work that has never started."""
-    timeout = min(settle.step.timeout, _CUT_SHORT_TIMEOUT + settle.step.stable_for)
-    return replace(settle, step=replace(settle.step, timeout=timeout))
+    return replace(settle, timeout=min(settle.timeout, _CUT_SHORT_TIMEOUT + settle.step.stable_for))
 
 
 def _settle(settle: Settle) -> Generator[Effect, Any, Verdict]:
     """Wait for a step's checks. If they fail and the gate of its remedy holds, run the remedy and wait once more."""
-    step, remedy = settle.step, settle.step.remedy
+    step = settle.step
     verdict: Verdict = yield settle
-    if verdict.met or remedy is None:
+    if verdict.met or not isinstance(step, ActionStep) or step.remedy is None:
         return verdict
-    facts = yield Observe(step, step.reads | step.gate_reads)
-    if first_unmet(remedy.gate, facts).met:
+    facts = yield Observe(step, step.all_reads)
+    if first_unmet(step.remedy.gate, facts).met:
         # The journal records the remedy as another attempt at the same step.
-        outcome = yield Act(replace(step, title=remedy.title, act=remedy.act))
+        outcome = yield Act(replace(step, title=step.remedy.title, act=step.remedy.act))
         if not isinstance(outcome, NotRun):
             verdict = yield settle
     return verdict
 
 
-def _retry_verbosely(step: Step, settle: Settle, failed: Verdict) -> Generator[Effect, Any, Verdict]:
+def _retry_verbosely(settle: Settle, failed: Verdict) -> Generator[Effect, Any, Verdict]:
     """Run the step's verbose retry if it applies and the gate still holds. Otherwise, return the verdict *failed*."""
-    retry = step.verbose_retry
-    if retry is None:
+    step = settle.step
+    if not isinstance(step, ActionStep) or step.verbose_retry is None:
         return failed
-    facts = yield Observe(step, step.reads | step.gate_reads | retry.reads)
+    retry = step.verbose_retry
+    facts = yield Observe(step, step.all_reads | retry.reads)
     commands = retry.select(facts, step.act)
-    if not (commands and first_unmet(step.gate, facts).met):
+    if not (commands and first_unmet(step.preconditions, facts).met):
         return failed
     # The journal records the retry as another attempt at the same step.
     outcome = yield Act(replace(step, title=f"{step.title}, again with debug output", act=commands))
@@ -365,8 +452,3 @@ def _retry_verbosely(step: Step, settle: Settle, failed: Verdict) -> Generator[E
         return failed
     verdict: Verdict = yield settle
     return replace(verdict, why=retry.succeeded) if verdict.met else verdict
-
-
-def _stop(step: Step, phase: Phase, why: str, blocker: Blocker | None = None) -> Generator[Effect, Any, Stopped]:
-    yield Record(step, phase, why)
-    return Stopped(step, phase, why, blocker)

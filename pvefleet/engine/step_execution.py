@@ -17,7 +17,7 @@ from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import LOCK_TIMEOUT, Lease
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import CutShort, Declined, Failed, NotRun, Pausing
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep
 
 CommandBatch = tuple[str, tuple[Command, ...]]
 """Consecutive commands for one node."""
@@ -35,7 +35,7 @@ _BatchResult = NotRun | Failed | Unconfirmed | None
 class StepExecution:
     """A step whose commands are running. *answer* is why nothing was run, the first command's error, or None."""
 
-    step: Step
+    step: ActionStep
     intent: Entry
     pending: list[CommandBatch]
     answer: NotRun | Failed | None = None
@@ -68,7 +68,7 @@ class StepExecution:
             self._ran, self.answer = True, self.answer or result
 
 
-def command_batches(step: Step) -> list[CommandBatch]:
+def command_batches(step: ActionStep) -> list[CommandBatch]:
     """Group a step's commands into batches of consecutive commands for the same node."""
     groups: list[CommandBatch] = []
     for command in sorted(step.act, key=lambda command: command.node) if step.parallel else step.act:
@@ -166,7 +166,7 @@ def _step_results(
     ]
 
 
-def _step_result(step: Step, batch: CommandBatch, text: str, declined: bool) -> Declined | Failed | None:
+def _step_result(step: ActionStep, batch: CommandBatch, text: str, declined: bool) -> Declined | Failed | None:
     name, commands = batch
     if declined:
         return Declined(f"{name} reported: {guard.last_output_line(text)}")

@@ -7,8 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from pvefleet.cluster.runs.report import TakenRisk
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -24,4 +25,8 @@ def with_step_guard(
     if guard is None:
         return lanes
     keys = frozenset(f"{risk.code}:{risk.subject}" for risk in accepted)
-    return tuple(replace(lane, steps=tuple(guard(step, observe, keys) for step in lane.steps)) for lane in lanes)
+
+    def guarded(step: Step) -> Step:
+        return guard(step, observe, keys) if isinstance(step, ActionStep) else step
+
+    return tuple(replace(lane, steps=tuple(map(guarded, lane.steps))) for lane in lanes)

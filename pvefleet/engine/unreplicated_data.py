@@ -19,7 +19,7 @@ from pvefleet.cluster.replicas.unconfigured import unconfigured_disk_finding
 from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.finding import Finding
 from pvefleet.engine.consequences import Consequences, with_owners, with_resources
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import Step, actions_in
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
@@ -60,7 +60,7 @@ def _describe(move: HaMove) -> str:
 
 def _consequences_of(steps: Iterable[Step]) -> list[Consequences]:
     """Return the consequences in order. Those that consecutive steps share are returned once."""
-    return [part for part, _ in groupby(step.consequences for step in steps if step.consequences)]
+    return [part for part, _ in groupby(step.consequences for step in actions_in(steps) if step.consequences)]
 
 
 def _new_moves(facts: ClusterFacts, consequences: Sequence[Consequences], known: Collection[HaMove]) -> list[HaMove]:
@@ -142,7 +142,7 @@ class DataGuard:
 
     def refusals(self, steps: Sequence[Step], observe: Callable[[Reads], ClusterFacts]) -> dict[str, str]:
         """Return why steps must not act, by step ID."""
-        steps = [step for step in steps if step.consequences]
+        steps = [step for step in actions_in(steps) if step.consequences]
         if not steps:
             return {}
         facts = observe(frozenset({HA}))

@@ -14,9 +14,9 @@ from pvefleet.cluster.nodes.write_failures import database_error_findings
 from pvefleet.cluster.runs.report import GuestMove, PlannedStep
 from pvefleet.core.advice import Fix, next_steps
 from pvefleet.core.finding import Finding
+from pvefleet.engine.lanes import Lane, actions_of
 from pvefleet.engine.lease_storage import acting_nodes, is_rescue
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 
@@ -42,7 +42,7 @@ def rejected_writes(
     if procedure.allowed_in_split_brain:
         return ()
     ids = {step.id for step in planned}
-    steps = [step for lane in lanes for step in lane.steps if step.id in ids]
+    steps = [step for step in actions_of(lanes) if step.id in ids]
     every_step_writes = procedure.traits.edits_cluster_files and not is_rescue(procedure, premise)
     writers = set(acting_nodes(step for step in steps if every_step_writes or step.targets))
     writers.update(move.target for move in moves)

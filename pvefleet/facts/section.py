@@ -126,5 +126,6 @@ class OtherCluster:
 
 STANDBYS = OtherCluster(standbys=True)
 
-Reads = frozenset[Section | Login | OtherCluster]
+Readable = Section | Login | OtherCluster
+Reads = frozenset[Readable]
 """Everything that a poll of the cluster requests."""

@@ -7,7 +7,7 @@ is not down. Instead, the guest's configuration is moved to the node that has it
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 
 from pvefleet.cluster import cluster_health
@@ -17,7 +17,7 @@ from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine import attempts
 from pvefleet.engine.commands import REFUSED, Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
@@ -27,7 +27,7 @@ from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated, Risk
 from pvefleet.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.failover.jobs import jobs_to_disable
-from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES, toggle_jobs_step
+from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES, disable_jobs_step, enable_jobs_step
 from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
@@ -178,27 +178,27 @@ def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_par
     """
     guest, through = recovery.guest, recovery.guest.target
     if recovery.stopped:
-        yield toggle_jobs_step(f"stop/{guest.vmid}", recovery.stopped, on=False, through=through)
-    if recovery.held:
-        resume = f"resume/{guest.vmid}"
-        yield toggle_jobs_step(f"hold/{guest.vmid}", recovery.held, on=False, through=through, restored_by=resume)
+        yield disable_jobs_step(f"stop/{guest.vmid}", recovery.stopped, through=through)
+    resume = enable_jobs_step(f"resume/{guest.vmid}", recovery.held, through=through) if recovery.held else None
+    if resume:
+        yield disable_jobs_step(f"hold/{guest.vmid}", recovery.held, through=through, revert=Revert.in_lane(resume))
     for node in (guest.target, *recovery.importing):
         yield end_imports_step(node, (guest,), id=f"imports/{guest.vmid}/{node}", source=recovery.source)
     if guest.back:
         yield _rollback_step(recovery)
     yield verify_replicas_step((guest,), id=f"replicas/{guest.vmid}", lost=recovery.source, since=guest.moment or 0)
     yield _move_config_step(recovery, names)
-    if recovery.held:
-        yield toggle_jobs_step(f"resume/{guest.vmid}", recovery.held, on=True, through=through)
+    if resume:
+        yield resume
     if guest.start:
         yield _start_step(recovery, max_parallel)
 
 
-def _rollback_step(recovery: ReplicaRecovery) -> Step:
+def _rollback_step(recovery: ReplicaRecovery) -> ActionStep:
     guest = recovery.guest
     snapshots = [f"{dataset}@{guest.snapshot}" for dataset in guest.back]
     record = takeover_checks.rollback_record(guest, "")
-    return Step(
+    return ActionStep(
         id=f"back/{guest.vmid}",
         title=f"roll back the disks of guest {guest.vmid} on {guest.target} to their last common snapshot",
         reads=frozenset({ZFS, TASKS}),
@@ -228,11 +228,11 @@ def _rollback_step(recovery: ReplicaRecovery) -> Step:
     )
 
 
-def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> Step:
+def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> ActionStep:
     guest = recovery.guest
     old, new = (f"{name}/{CONFIG_DIRECTORIES[guest.type]}/{guest.vmid}.conf" for name in names)
     writable = partial(cluster_health.is_pmxcfs_writable, node=guest.target)
-    back = Step(
+    back = ActionStep(
         id=f"give/{guest.vmid}",
         title=f"move the configuration of guest {guest.vmid} back to {recovery.source}",
         reads=frozenset({GUESTS}),
@@ -243,7 +243,7 @@ def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> Step
         done=(partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),),
         timeout=STEP_TIMEOUT,
     )
-    return Step(
+    return ActionStep(
         id=f"take/{guest.vmid}",
         title=(
             f"move the configuration of guest {guest.vmid} from {recovery.source} to "
@@ -264,7 +264,7 @@ def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> Step
         targets=(Target(guest.vmid),),
         done=(partial(gates.no_longer_owns, node=recovery.source, vmids=(guest.vmid,)),),
         timeout=STEP_TIMEOUT,
-        undo=back,
+        revert=Revert.on_undo(back),
     )
 
 
@@ -273,11 +273,12 @@ def _move(through: str, old: str, new: str) -> Command:
     return Command(through, argv, _SECONDS, note=f"in /etc/pve/nodes: mv -n {old} {new}")
 
 
-def _start_step(recovery: ReplicaRecovery, max_parallel: int) -> Step:
+def _start_step(recovery: ReplicaRecovery, max_parallel: int) -> ActionStep:
     guest = recovery.guest
     place = PlacedGuest(guest.vmid, guest.type, guest.target)
     task_ended = partial(detached.queued_task_succeeded, node=guest.target, task=place.task)
-    step = start_stop.start_step(
+    as_promised = partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest))
+    return start_stop.start_step(
         (start_stop.plain_start(place, max_parallel=max_parallel),),
         id=f"start/{guest.vmid}",
         title=f"start guest {guest.vmid} on {guest.target}",
@@ -287,6 +288,6 @@ def _start_step(recovery: ReplicaRecovery, max_parallel: int) -> Step:
             partial(gates.no_longer_owns, node=recovery.source, vmids=(guest.vmid,)),
         ),
         done=(partial(gates.arrived_on_target, guest=guest, runs=True),),
+        settled=(as_promised,),
+        timeout=TASK_SECONDS,
     )
-    as_promised = partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest))
-    return replace(step, settled=(as_promised,), timeout=TASK_SECONDS)

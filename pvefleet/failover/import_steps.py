@@ -12,7 +12,7 @@ from functools import partial
 
 from pvefleet.cluster.replicas.target_only import pool_of
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.pending_imports import PendingImport, Role
@@ -42,7 +42,7 @@ def with_rollback_after_import(facts: ClusterFacts, guest: Relocated) -> Relocat
 
 def end_imports_step(
     node: str, guests: Sequence[Relocated], *, id: str, staying: Sequence[int] = (), since: int = 0, source: str = ""
-) -> Step:
+) -> ActionStep:
     """Return the step that ends the stale imports of *guests* on *node*, without triggering their error handlers.
 
     Args:
@@ -52,7 +52,7 @@ def end_imports_step(
     """
     vmids = (*(guest.vmid for guest in guests), *staying)
     arriving = tuple(guest for guest in guests if guest.target == node)
-    return Step(
+    return ActionStep(
         id=id,
         title=f"end the interrupted volume imports on {node}, which would later roll back the disks",
         reads=frozenset({GUESTS}),
@@ -61,7 +61,9 @@ def end_imports_step(
         act=(end_imports_command(node, vmids, [disk for guest in guests for disk in guest.disks]),),
         done=(partial(stale_imports_ended, node=node, vmids=vmids, arriving=arriving, since=since, source=source),),
         timeout=_TIMEOUT,
-        is_cleanup=True,
+        hidden_if_done=True,
+        on_resume=OnResume.REPEAT,
+        revert=Revert.not_needed(),
     )
 
 
@@ -92,17 +94,18 @@ def stale_imports_ended(
     return unmet(pending_imports.describe_imports(node, left)) if left else MET
 
 
-def verify_replicas_step(guests: Sequence[Relocated], *, id: str, lost: str, since: int, key: str = "") -> Step:
+def verify_replicas_step(
+    guests: Sequence[Relocated], *, id: str, lost: str, since: int, key: str = ""
+) -> VerificationStep:
     """Return the step that reads the snapshots again, and stops the run if a replica is not in its planned state."""
     check = partial(takeover_checks.replicas_match_plan, guests=tuple(guests), lost=lost, key=key, since=since)
-    return Step(
+    return VerificationStep(
         id=id,
         title="verify that the replicas are at their planned snapshots",
         reads=frozenset({GUESTS, ZFS, TASKS}),
         gate=(check,),
         gate_timeout=_TIMEOUT,
-        act=(),
         done=(check,),
         timeout=_TIMEOUT,
-        is_cleanup=True,
+        hidden_if_done=True,
     )

@@ -22,10 +22,11 @@ from pvefleet.core.evidence import off_statement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, SafetyCritical, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import Revert, Step
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -52,10 +53,11 @@ from pvefleet.failover.start_steps import health_step, start_steps
 from pvefleet.failover.starts import start_notes
 from pvefleet.failover.takeover_steps import (
     Takeover,
+    disable_jobs_step,
+    enable_jobs_step,
     move_configs_step,
     release_from_ha_step,
     rollback_step,
-    toggle_jobs_step,
     unlock_step,
 )
 from pvefleet.findings.failover import MEMBER_UNREACHABLE
@@ -279,10 +281,11 @@ class Failover(Procedure[Premise]):
         if premise.stopped:
             # The undo enables the jobs only if their guests are back on the failed node.
             home = partial(gates.still_owns, node=lost, vmids=tuple(guest.vmid for guest in going))
-            back = toggle_jobs_step("jobs/stop/back", premise.stopped, on=True, through=through, gate=(home,))
-            yield replace(toggle_jobs_step("jobs/stop", premise.stopped, on=False, through=through), undo=back)
-        if premise.held:
-            yield toggle_jobs_step("jobs/hold", premise.held, on=False, through=through, restored_by="jobs/resume")
+            back = enable_jobs_step("jobs/stop/back", premise.stopped, through=through, gate=(home,))
+            yield disable_jobs_step("jobs/stop", premise.stopped, through=through, revert=Revert.on_undo(back))
+        resume = enable_jobs_step("jobs/resume", premise.held, through=through) if premise.held else None
+        if resume:
+            yield disable_jobs_step("jobs/hold", premise.held, through=through, revert=Revert.in_lane(resume))
         if premise.released:
             yield release_from_ha_step(premise.released, handover, premise.given_up)
         for target in dict.fromkeys(guest.target for guest in going if guest.back):
@@ -293,8 +296,8 @@ class Failover(Procedure[Premise]):
         if premise.owed is not None:
             home_name, moved = premise.pve_names[lost], [guest.vmid for guest in going]
             yield record_failover_step(through, home=home_name, moved=moved, owed=premise.owed, event=handover.key)
-        if premise.held:
-            yield toggle_jobs_step("jobs/resume", premise.held, on=True, through=through)
+        if resume:
+            yield resume
         if locked := [guest for guest in going if guest.unlock]:
             yield unlock_step(locked, handover)
         yield from start_steps(going, handover)

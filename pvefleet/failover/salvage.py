@@ -35,9 +35,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.consequences import Consequences
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert, VerificationStep
 from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
@@ -427,23 +428,19 @@ class Salvage(Procedure[Premise]):
         for vmid, volumes in by_guest.items():
             yield Lane((self._rename_step(vmid, tuple(volumes)),))
         for vmid, reason in premise.blocked:
-            step = Step(
+            step = VerificationStep(
                 id=f"skip/{vmid}",
                 title=f"report that guest {vmid} cannot be salvaged",
-                reads=frozenset(),
-                gate=(),
-                act=(),
                 targets=(Target(vmid),),
                 done=(partial(is_blocked, reason=reason),),
                 timeout=_TIMEOUT,
-                atomic=True,
             )
             yield Lane((step,))
 
-    def _rename_step(self, vmid: int, volumes: tuple[SalvagedVolume, ...]) -> Step:
+    def _rename_step(self, vmid: int, volumes: tuple[SalvagedVolume, ...]) -> ActionStep:
         reads = frozenset[Section](LOCAL_VOLUMES if volume.lvm_storage else ZFS for volume in volumes)
         threat = " to protect them from replication" if _on_zfs(volumes) else ""
-        back = Step(
+        back = ActionStep(
             id=f"back/{vmid}",
             title=f"restore the names of the old disks of guest {vmid} on {self.node}",
             reads=reads,
@@ -454,7 +451,7 @@ class Salvage(Procedure[Premise]):
             done=(partial(volumes_are_restored, node=self.node, volumes=volumes),),
             timeout=_TIMEOUT,
         )
-        return Step(
+        return ActionStep(
             id=f"aside/{vmid}",
             title=f"rename the old disks of guest {vmid} on {self.node}{threat}",
             reads=reads | {ZFS, GUESTS},
@@ -468,7 +465,7 @@ class Salvage(Procedure[Premise]):
             targets=(Target(vmid),),
             done=(partial(volumes_are_renamed, node=self.node, volumes=volumes),),
             timeout=_TIMEOUT,
-            undo=with_import_gate(back, (self.node, vmid)),
+            revert=Revert.on_undo(with_import_gate(back, (self.node, vmid))),
         )
 
     def _rename(self, vmid: int, volumes: Sequence[SalvagedVolume], *, back: bool) -> Command:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.core.advice import NextStep
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED, Queued
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Step, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
@@ -71,17 +70,20 @@ def start_steps(guests: Sequence[Relocated], handover: Takeover) -> tuple[Step, 
     A guest that was not moved or does not start does not block later guests, and is reported only by the last step.
     *guests* are all moved guests, including those that are not started.
     """
-    proof = partial(takeover_checks.all_failed_over, guests=tuple(guests), lost=handover.lost, key=handover.key)
-    steps = [_start_step(wave, handover) for wave in failover_waves(guest for guest in guests if guest.start)]
-    if not steps:
-        reads = frozenset({GUESTS, TASKS})
-        title = f"verify that {format_guests(guests)} {'was' if len(guests) == 1 else 'were'} moved"
-        last = Step(id="through", title=title, reads=reads, gate=(), act=(), done=(proof,), timeout=STEP_TIMEOUT)
-        return (last,)
-    stable_for = max(STABLE_SECONDS, steps[-1].stable_for)
-    leftovers = partial(_failed_start_repairs, guests=tuple(guests), key=handover.key)
-    steps[-1] = replace(steps[-1], settled=(proof,), stable_for=stable_for, leftovers=leftovers)
-    return tuple(steps)
+    waves = list(failover_waves(guest for guest in guests if guest.start))
+    if not waves:
+        step = VerificationStep(
+            id="through",
+            title=f"verify that {format_guests(guests)} {'was' if len(guests) == 1 else 'were'} moved",
+            reads=frozenset({GUESTS, TASKS}),
+            done=(
+                partial(takeover_checks.all_failed_over, guests=tuple(guests), lost=handover.lost, key=handover.key),
+            ),
+            timeout=STEP_TIMEOUT,
+        )
+        return (step,)
+    *earlier, last = waves
+    return (*(_start_step(wave, handover) for wave in earlier), _start_step(last, handover, verified=guests))
 
 
 def _failed_start_repairs(facts: ClusterFacts, *, guests: Sequence[Relocated], key: str) -> Iterator[NextStep]:
@@ -95,20 +97,22 @@ def _failed_start_repairs(facts: ClusterFacts, *, guests: Sequence[Relocated], k
             yield from guest_repairs(facts, promise=promise_of(guest))
 
 
-def health_step(guests: Sequence[Relocated]) -> Step:
+def health_step(guests: Sequence[Relocated]) -> VerificationStep:
     """Return the final verification of all guests. It also asks QEMU whether the started VMs can use their disks."""
-    (step,) = guest_state.verification_step(tuple(map(promise_of, guests)), id="health")
+    promises = tuple(map(promise_of, guests))
     vms = tuple(guest for guest in guests if guest.start and guest.type == "qemu")
     if not vms:
-        return step
-    return replace(
-        step,
-        title=f"{step.title}, and that {format_guests(vms)} can access {'its' if len(vms) == 1 else 'their'} disks",
-        reads=step.reads | {MACHINE_STATES},
+        return guest_state.verification_step(promises, id="health")[0]
+    clause = f"{format_guests(vms)} can access {'its' if len(vms) == 1 else 'their'} disks"
+    (step,) = guest_state.verification_step(
+        promises,
+        id="health",
+        reads=frozenset({MACHINE_STATES}),
         allow_cached_facts=True,
-        done=(*step.done, partial(takeover_checks.vms_running_in_qemu, guests=vms)),
+        also={clause: partial(takeover_checks.vms_running_in_qemu, guests=vms)},
         timeout=PROPAGATION_SECONDS,
     )
+    return step
 
 
 def _start(guest: Relocated, handover: Takeover, timeout: float) -> start_stop.GuestStart:
@@ -125,10 +129,12 @@ def _start(guest: Relocated, handover: Takeover, timeout: float) -> start_stop.G
     return start_stop.start_after_script(place, _PREPARE_START, handover.key, notes=notes, queued=queued)
 
 
-def _start_step(wave: Wave[Relocated], handover: Takeover) -> Step:
+def _start_step(wave: Wave[Relocated], handover: Takeover, *, verified: Sequence[Relocated] = ()) -> ActionStep:
+    """Return the step that starts a wave, and then verifies the failover of the guests *verified*."""
     guests, order = wave.guests, wave.name("last")
     timeout = _START_SECONDS * len(guests)
-    step = start_stop.start_step(
+    proof = partial(takeover_checks.all_failed_over, guests=tuple(verified), lost=handover.lost, key=handover.key)
+    return start_stop.start_step(
         [_start(guest, handover, max(timeout, _LONGEST_START_SECONDS)) for guest in guests],
         id=f"start/{order}",
         title=f"start {format_guests(guests)} on {', '.join(sorted({guest.target for guest in guests}))}",
@@ -138,12 +144,11 @@ def _start_step(wave: Wave[Relocated], handover: Takeover) -> Step:
         ),
         previous_owner=handover.lost,
         done=(partial(takeover_checks.starts_have_ended, guests=tuple(guests), key=handover.key),),
-    )
-    return replace(
-        step,
+        settled=(proof,) if verified else (),
         gate_reads=EVIDENCE_READS,
         parallel=True,
         watch=tuple(detached.watch_queue(node) for node in dict.fromkeys(guest.target for guest in guests)),
         timeout=timeout,
-        stable_for=float(wave.delay),
+        stable_for=max(STABLE_SECONDS if verified else 0.0, float(wave.delay)),
+        leftovers=partial(_failed_start_repairs, guests=tuple(verified), key=handover.key) if verified else None,
     )

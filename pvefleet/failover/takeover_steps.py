@@ -20,7 +20,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import attempts, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.engine.targets import Access, guest_targets, guests_of_jobs, resource_targets
 from pvefleet.facts.base import BASE
 from pvefleet.facts.guests.listing import GUESTS
@@ -87,41 +87,54 @@ note_success "$record"
 """
 
 
-def toggle_jobs_step(
-    name: str, jobs: Sequence[str], *, on: bool, through: str, gate: tuple[Check, ...] = (), restored_by: str = ""
-) -> Step:
-    """Return the step that disables replication jobs, or enables them again. *through* is a quorate node.
+def disable_jobs_step(id: str, jobs: Sequence[str], *, through: str, revert: Revert | None = None) -> ActionStep:
+    """Return the step that disables replication jobs through a quorate node."""
+    restoring = revert.step.id if revert and revert.step and revert.is_temporary else ""
+    return ActionStep(
+        id=id,
+        title=f"disable {_name_jobs(jobs)}",
+        reads=frozenset({REPLICATION_CONFIG}),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
+        # Disabling is always safe, because a disabled job overwrites nothing.
+        allow_cached_facts=True,
+        continues_after_failure=True,
+        act=tuple(Command(through, ("pvesr", "disable", job), COMMAND_TIMEOUT) for job in jobs),
+        targets=guests_of_jobs(jobs),
+        done=tuple(partial(replication_jobs.job_is_disabled, job=job) for job in jobs),
+        timeout=STEP_TIMEOUT,
+        expects=expected_findings.disabled_jobs(*jobs, until=restoring),
+        on_resume=OnResume.REPEAT if restoring else OnResume.REQUIRE,
+        revert=revert,
+    )
+
+
+def enable_jobs_step(id: str, jobs: Sequence[str], *, through: str, gate: tuple[Check, ...] = ()) -> ActionStep:
+    """Return the step that enables replication jobs again through a quorate node.
 
     The jobs stay disabled if one of them would overwrite data: their guests may have moved since the plan.
     """
-    verb, check = ("enable", replication_jobs.job_is_enabled) if on else ("disable", replication_jobs.job_is_disabled)
-    step = Step(
-        id=name,
-        title=f"{verb} {'replication job' if len(jobs) == 1 else 'replication jobs'} {listed(jobs)}",
-        reads=frozenset({REPLICATION_CONFIG}),
-        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
-        # Disabling is always safe, because a disabled job overwrites nothing.
-        allow_cached_facts=not on,
-        continues_after_failure=True,
-        act=tuple(Command(through, ("pvesr", verb, job), COMMAND_TIMEOUT) for job in jobs),
-        targets=guests_of_jobs(jobs),
-        done=tuple(partial(check, job=job) for job in jobs),
-        timeout=STEP_TIMEOUT,
-        expects=expected_findings.disabled_jobs(*jobs, until=restored_by),
-        restored_by=restored_by,
-    )
-    if not on:
-        return replace(step, repeatable=bool(restored_by))
     others = f", and then {listed(jobs[1:])}" if jobs[1:] else ""
-    return replace(
-        step,
+    review = pvefleet_step(f"Review and enable job {jobs[0]}{others}", f"{PROGRAM} replication.enable {jobs[0]} --plan")
+    return ActionStep(
+        id=id,
+        title=f"enable {_name_jobs(jobs)}",
+        reads=frozenset({REPLICATION_CONFIG}),
         gate_reads=REPLICA_READS,
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
         data_checks=(partial(reenabling_loses_no_data, jobs=tuple(jobs)),),
-        independent=True,
-        repair=(
-            pvefleet_step(f"Review and enable job {jobs[0]}{others}", f"{PROGRAM} replication.enable {jobs[0]} --plan"),
-        ),
+        continues_after_failure=True,
+        act=tuple(Command(through, ("pvesr", "enable", job), COMMAND_TIMEOUT) for job in jobs),
+        targets=guests_of_jobs(jobs),
+        done=tuple(partial(replication_jobs.job_is_enabled, job=job) for job in jobs),
+        timeout=STEP_TIMEOUT,
+        expects=expected_findings.disabled_jobs(*jobs, until=""),
+        on_resume=OnResume.REPORT,
+        repair=(review,),
     )
+
+
+def _name_jobs(jobs: Sequence[str]) -> str:
+    return f"{'replication job' if len(jobs) == 1 else 'replication jobs'} {listed(jobs)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +197,7 @@ class Takeover:
 
 def release_from_ha_step(
     released: Sequence[tuple[str, str]], handover: Takeover, given_up: Sequence[ResourceInError] = ()
-) -> Step:
+) -> ActionStep:
     """Return the step that releases guests from HA, which would not allow them to be moved or started by hand.
 
     A guest that HA does not release stays where it is. *released* holds the service IDs with their requested states,
@@ -193,7 +206,7 @@ def release_from_ha_step(
     sids = tuple(sid for sid, _ in released)
     writable = partial(cluster_health.is_pmxcfs_writable, node=handover.through)
     home = partial(gates.still_owns, node=handover.lost, vmids=tuple(int(sid.partition(":")[2]) for sid in sids))
-    back = Step(
+    back = ActionStep(
         id="ha/back",
         title=f"return {listed(sids)} to HA management",
         reads=frozenset({HA}),
@@ -205,7 +218,7 @@ def release_from_ha_step(
         done=tuple(partial(release_guests.has_requested_state, sid=sid, state=state) for sid, state in released),
         timeout=STEP_TIMEOUT,
     )
-    return Step(
+    return ActionStep(
         id="ha/ignore",
         title=f"set the HA state of {listed(sids)} to ignored{release_guests.error_state_note(given_up)}",
         reads=frozenset({HA, TASKS}),
@@ -215,17 +228,17 @@ def release_from_ha_step(
         targets=resource_targets(sids),
         done=(partial(takeover_checks.ignored_by_ha_or_failed, sids=sids, key=handover.key),),
         timeout=STEP_TIMEOUT,
-        undo=back,
+        revert=Revert.on_undo(back),
     )
 
 
-def rollback_step(node: str, guests: Sequence[Relocated], handover: Takeover) -> Step:
+def rollback_step(node: str, guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
     """Return the step that rolls each guest's disks back to the latest snapshot that all of them share.
 
     A guest whose rollback fails stays where it is and does not block the others.
     """
     vmids = tuple(guest.vmid for guest in guests)
-    return Step(
+    return ActionStep(
         id=f"back/{node}",
         title=f"roll back the disks of {format_guests(guests)} on {node} to their last common snapshot",
         reads=frozenset({ZFS, TASKS}),
@@ -259,10 +272,10 @@ def _roll_back(guest: Relocated, handover: Takeover) -> Command:
     )
 
 
-def move_configs_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
+def move_configs_step(guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
     """Return the step that moves the guests' configurations, which makes the target nodes their owners."""
     targets = sorted({guest.target for guest in guests})
-    return Step(
+    return ActionStep(
         id="take",
         title=f"move the configuration of {format_guests(guests)} from {handover.lost} to {', '.join(targets)}",
         reads=frozenset({GUESTS, TASKS}),
@@ -280,11 +293,11 @@ def move_configs_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
         targets=guest_targets(guest.vmid for guest in guests),
         done=(partial(takeover_checks.moved_or_failed, guests=tuple(guests), lost=handover.lost, key=handover.key),),
         timeout=PROPAGATION_SECONDS,
-        undo=_give_back_step(guests, handover),
+        revert=Revert.on_undo(_give_back_step(guests, handover)),
     )
 
 
-def _give_back_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
+def _give_back_step(guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
     """Return the step that moves the configurations back, provided that no guest has written on its new node.
 
     No start may be pending either: a start task continues even if the process that began it has ended.
@@ -292,7 +305,7 @@ def _give_back_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
     starts = [
         (guest.target, takeover_checks.task_name("start", guest, handover.key)) for guest in guests if guest.start
     ]
-    return Step(
+    return ActionStep(
         id="take/back",
         title=f"move the configuration of {format_guests(guests)} back to {handover.lost}",
         reads=frozenset({GUESTS}),
@@ -309,9 +322,9 @@ def _give_back_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
     )
 
 
-def unlock_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
+def unlock_step(guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
     """Return the step that removes the locks of tasks that died with the node."""
-    return Step(
+    return ActionStep(
         id="unlock",
         title=f"remove the stale lock from {format_guests(guests)}",
         reads=frozenset({BASE, GUEST_MARKS, TASKS}),
@@ -319,7 +332,7 @@ def unlock_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
         continues_after_failure=True,
         act=tuple(_unlock(guest, handover) for guest in guests),
         targets=guest_targets(guest.vmid for guest in guests),
-        independent=True,
+        on_resume=OnResume.REPORT,
         done=tuple(
             partial(takeover_checks.unlocked_or_failed, guest=guest, lost=handover.lost, key=handover.key)
             for guest in guests

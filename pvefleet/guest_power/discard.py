@@ -13,8 +13,9 @@ from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import Reads

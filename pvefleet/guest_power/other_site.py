@@ -12,13 +12,14 @@ from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.guest_power import checks
-from pvefleet.guest_power.premise import Action, PowerGuest, Premise
+from pvefleet.guest_power.premise import PowerGuest, Premise
 from pvefleet.guests.backup import hold, other_site, standby
 from pvefleet.guests.backup.other_site import SiteLink
 from pvefleet.guests.inventory import Guest
@@ -54,17 +55,21 @@ def _data_time(facts: ClusterFacts, guest: Guest) -> int:
     return held.data_time if held.from_backup or other_site.takeover_of(facts, guest) else 0
 
 
-def with_release(start: Step, guest: PowerGuest) -> tuple[Step, ...]:
+def with_release(start: ActionStep, guest: PowerGuest) -> tuple[ActionStep, ...]:
     """Return the steps that start a guest that is held for another cluster, and then release it."""
     if guest.link is None:
         return (start,)
     check, reads = partial(other_site.other_site_cannot_run, link=guest.link), {OtherCluster(guest.link.site)}
-    release = hold.release_step(guest.node, (guest.vmid,), id=f"release/{guest.vmid}", gate=(check,))
-    keeps_data = partial(hold.release_loses_no_data, node=guest.node, vmid=guest.vmid)
-    return (
-        replace(start, gate=(*start.gate, check), gate_reads=start.gate_reads | reads),
-        replace(release, data_checks=(keeps_data,), gate_reads=REPLICA_READS | reads, gate_timeout=start.gate_timeout),
+    release = hold.release_step(
+        guest.node,
+        (guest.vmid,),
+        id=f"release/{guest.vmid}",
+        gate=(check,),
+        gate_reads=REPLICA_READS | reads,
+        gate_timeout=start.gate_timeout,
+        data_checks=(partial(hold.release_loses_no_data, node=guest.node, vmid=guest.vmid),),
     )
+    return start.with_gate(check, reads=reads), release
 
 
 def with_holds(facts: ClusterFacts, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
@@ -85,38 +90,41 @@ def with_holds(facts: ClusterFacts, premise: Premise, stopped: Sequence[PowerGue
     return replace(premise, guests=guests, ha_node="", to_hold=to_hold, stopped=needs_hold, hold_node=nodes[0])
 
 
-def lanes_with_hold(premise: Premise, lanes: Sequence[Lane], *, action: Action, by: str, site: str) -> Iterator[Lane]:
-    """Yield the holds, and then *lanes*, each of which ends by recording when its guest was off.
+def hold_lane(premise: Premise, *, by: str, site: str) -> Lane:
+    """Return the lane that holds the guests for the cluster *site*."""
 
-    Nothing is undone, because a start needs evidence about the other cluster.
-    """
-
-    def hold_step(id_: str, vmids: Sequence[int], *, is_stopped: bool = True) -> Step:
-        held_for = hold.HeldFor(site, is_stopped=is_stopped)
-        step = hold.hold_step(premise.hold_node, vmids, id=id_, by=by, site=held_for)
-        title = f"hold {gates.format_vmids(vmids)} for {site}: disable HA, onboot, replication and backups"
-        return replace(step, title=title)
-
-    may_run = [vmid for vmid in premise.to_hold if vmid not in premise.stopped]
-    holds = [hold_step("hold", may_run, is_stopped=False)] if may_run else []
-    if premise.stopped:
-        step = hold_step("hold-stopped", premise.stopped)
-        # An earlier hold does not count if the guest has got onboot or HA again.
-        holds.append(
-            replace(
-                step,
-                reads=step.reads | _INACTIVE_READS,
-                done=(*step.done, partial(_are_inactive, vmids=premise.stopped)),
-            )
+    def hold_step(id_: str, vmids: Sequence[int], *, is_stopped: bool) -> ActionStep:
+        return hold.hold_step(
+            premise.hold_node,
+            vmids,
+            id=id_,
+            title=f"hold {gates.format_vmids(vmids)} for {site}: disable HA, onboot, replication and backups",
+            by=by,
+            site=hold.HeldFor(site, is_stopped=is_stopped),
+            # An earlier hold of a stopped guest does not count if the guest has got onboot or HA again.
+            reads=_INACTIVE_READS if is_stopped else frozenset(),
+            done=(partial(_are_inactive, vmids=vmids),) if is_stopped else (),
         )
-    yield Lane(tuple(holds))
-    vmids = {f"{action}/{guest.vmid}": guest.vmid for guest in premise.guests}
-    for lane in lanes:
-        steps = [replace(step, undo=None) for step in lane.steps]
-        if vmid := vmids.get(steps[0].id):
-            record = hold_step(f"stopped/{vmid}", (vmid,))
-            steps.append(hold.as_record_update(record, f"record when guest {vmid} was off"))
-        yield replace(lane, steps=tuple(steps), wave=lane.wave + 1)
+
+    steps = []
+    if may_run := [vmid for vmid in premise.to_hold if vmid not in premise.stopped]:
+        steps.append(hold_step("hold", may_run, is_stopped=False))
+    if premise.stopped:
+        steps.append(hold_step("hold-stopped", premise.stopped, is_stopped=True))
+    return Lane(tuple(steps))
+
+
+def record_stop_step(vmid: int, *, node: str, by: str, site: str) -> ActionStep:
+    """Return the step that records through *node* when a guest that is held for the cluster *site* was off."""
+    return hold.hold_step(
+        node,
+        (vmid,),
+        id=f"stopped/{vmid}",
+        title=f"record when guest {vmid} was off",
+        by=by,
+        site=hold.HeldFor(site, is_stopped=True),
+        is_renewal=True,
+    )
 
 
 def _are_inactive(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:

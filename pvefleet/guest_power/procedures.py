@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
@@ -14,10 +15,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -302,12 +303,13 @@ class _PowerOff(ChangePower):
         return premise.to_hold or ChangePower.rescued_guests(self, premise)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        lanes = ChangePower.lanes(self, premise)
-        return (
-            other_site.lanes_with_hold(premise, list(lanes), action=self.action, by=self.name, site=self.hold_for)
-            if self.hold_for
-            else lanes
-        )
+        if not self.hold_for:
+            yield from ChangePower.lanes(self, premise)
+            return
+        yield other_site.hold_lane(premise, by=self.name, site=self.hold_for)
+        record_stop = partial(other_site.record_stop_step, node=premise.hold_node, by=self.name, site=self.hold_for)
+        for lane in steps.power_lanes(premise, self.action, self.timeout, record_stop=record_stop):
+            yield replace(lane, wave=lane.wave + 1)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         held = f"held until guest.start finds that {self.hold_for} cannot run them: {format_vmids(premise.to_hold)}"

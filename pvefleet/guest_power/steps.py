@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.runs import detached_tasks
-from pvefleet.cluster.verdict import Check, is_blocked
+from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import duration
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import requested_states
 from pvefleet.engine.detached import watch_queue
-from pvefleet.engine.steps import Lane, Step, Use
+from pvefleet.engine.lanes import Lane, Use
+from pvefleet.engine.steps import ActionOptions, ActionStep, Revert, VerificationStep, blocked_step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.instances import GUEST_INSTANCES
@@ -72,8 +73,14 @@ _ACCESS = {
 """A hard stop loses what the guest has not written to its disks."""
 
 
-def power_lanes(premise: Premise, action: Action, default_timeout: int) -> Iterator[Lane]:
-    """Yield the lanes in startup order. *default_timeout* is the shutdown timeout of guests without ``down=``."""
+def power_lanes(
+    premise: Premise, action: Action, default_timeout: int, *, record_stop: Callable[[int], ActionStep] | None = None
+) -> Iterator[Lane]:
+    """Yield the lanes in startup order. *default_timeout* is the shutdown timeout of guests without ``down=``.
+
+    *record_stop* returns the last step for the VMID of a guest that is held for another cluster. Such a stop is not
+    undone, because a start needs evidence about that cluster.
+    """
     waves, settled = power_waves(premise.guests, powers_off=action.powers_off), set(premise.settled)
     for number, wave in enumerate(waves):
         per_node = Counter(guest.node for guest in wave)
@@ -90,15 +97,17 @@ def power_lanes(premise: Premise, action: Action, default_timeout: int) -> Itera
             )
             # A delay is needed only if other guests start later. An undo starts the first wave last.
             is_last_start = number == (0 if action.powers_off else len(waves) - 1)
-            steps = builder.steps(action, delay=0 if is_last_start else guest.startup.up or 0)
+            steps = builder.steps(action, delay=0 if is_last_start else guest.startup.up or 0, can_undo=not record_stop)
             if guest.vmid in settled:
                 steps += (forget_starts_step(guest.node, (guest.vmid,), id=f"owed/{guest.vmid}"),)
+            if record_stop:
+                steps += (record_stop(guest.vmid),)
             yield Lane(steps, _uses(guest, action), queued=True, wave=number)
     for blocked in premise.blocked:
         yield Lane((_blocked_step(blocked, action),))
     if action in (Action.START, Action.REBOOT) and len(premise.guests) > 1:
-        (step,) = guest_state.verification_step([guest.promise(running=True) for guest in premise.guests])
-        yield Lane((replace(step, reads=step.reads | {QUORUM}),), final=True)
+        promises = [guest.promise(running=True) for guest in premise.guests]
+        yield Lane(guest_state.verification_step(promises, reads=frozenset({QUORUM})), final=True)
 
 
 def shutdown_timeout(guest: PowerGuest, default: int) -> int:
@@ -117,20 +126,10 @@ def _uses(guest: PowerGuest, action: Action) -> tuple[Use, ...]:
     return (Use(f"node:{guest.node}", MAX_PARALLEL + ahead),)
 
 
-def _blocked_step(blocked: BlockedGuest, action: Action) -> Step:
-    never = (partial(is_blocked, reason=f"{blocked.reason} ({blocked.code})"),)
-    title = f"{action.verb} {blocked.guest.label} (blocked)"
-    return Step(
-        id=f"{action}/{blocked.guest.vmid}",
-        title=title,
-        reads=READS,
-        allow_cached_facts=True,
-        gate=never,
-        act=(),
-        targets=(Target(blocked.guest.vmid),),
-        done=never,
-        timeout=0.0,
-    )
+def _blocked_step(blocked: BlockedGuest, action: Action) -> VerificationStep:
+    guest, reason = blocked.guest, f"{blocked.reason} ({blocked.code})"
+    title = f"{action.verb} {guest.label} (blocked)"
+    return blocked_step(f"{action}/{guest.vmid}", title, reason, targets=(Target(guest.vmid),))
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,18 +148,18 @@ class _StepBuilder:
     rounds: int
     longest_timeout: int
 
-    def steps(self, action: Action, *, delay: int) -> tuple[Step, ...]:
+    def steps(self, action: Action, *, delay: int, can_undo: bool) -> tuple[ActionStep, ...]:
         """Return the steps of *action*. *delay* is the time from the guest's start to that of the next wave."""
         if action is Action.REBOOT:
-            return (_delayed(self._reboot(), delay),)
+            return (self._reboot(delay),)
         if action is Action.RESUME:
-            return (_delayed(self._start(), delay) if self.guest.hibernated else self._resume(),)
-        start = _delayed(self._start(), delay)
+            return (self._start(delay) if self.guest.hibernated else self._resume(),)
         if action is Action.START:
-            return with_release(replace(start, undo=self._shutdown()), self.guest)
-        return (replace(self._shutdown() if action is Action.SHUTDOWN else self._stop(), undo=start),)
+            return with_release(self._start(delay, Revert.on_undo(self._shutdown())), self.guest)
+        revert = Revert.on_undo(self._start(delay)) if can_undo else None
+        return (self._shutdown(revert) if action is Action.SHUTDOWN else self._stop(revert),)
 
-    def _start(self) -> Step:
+    def _start(self, delay: int, revert: Revert | None = None) -> ActionStep:
         guest = self.guest
         gate = (
             partial(checks.can_start_guests, node=guest.node),
@@ -169,113 +168,152 @@ class _StepBuilder:
         title = f"{'resume hibernated' if guest.hibernated else 'start'} {guest.label}"
         timeout = _START_TIMEOUT * self.rounds
         if guest.ha_state:
-            step = self._through_ha(Action.START, title, ("set", guest.sid, "--state", STARTED), gate, timeout)
-            started = requested_states([(guest.sid, STARTED)])
-            step = replace(step, consequences=started, diagnosis=start_diagnosis((guest.vmid,)))
+            arguments = ("set", guest.sid, "--state", STARTED)
+            step = self._through_ha(Action.START, title, arguments, gate, timeout, revert, delay=delay)
             return pending_imports.with_import_gate(step, (guest.node, guest.vmid))
-        step = start_stop.start_step(
-            [start_stop.plain_start(guest.place)],
+        runs = partial(gates.runs_on, node=guest.node, vmid=guest.vmid)
+        return start_stop.start_step(
+            [start_stop.plain_start(guest.place, revocable=True)],
             id=f"{Action.START}/{guest.vmid}",
-            title=title,
-            gate=gate,
+            title=title + _then_wait(delay),
+            reads=READS,
+            gate_reads=_HA_READS,
+            gate=(*gate, partial(checks.is_managed_as_planned, guest=guest)),
             check_other_nodes=False,
+            settled=(partial(checks.task_had_effect, guest=guest, task=guest.place.task, effect=runs),),
+            timeout=timeout,
+            **self._queue_options(revert, stable_for=delay),
         )
-        return self._queued(replace(step, timeout=timeout))
 
-    def _shutdown(self) -> Step:
+    def _shutdown(self, revert: Revert | None = None) -> ActionStep:
         guest, timeout = self.guest, self.timeout
         title = f"shut down {guest.label} within {duration(timeout)}"
         longest = self.rounds * (self.longest_timeout + _STOP_TIMEOUT)
         if guest.ha_state:
-            return self._stop_through_ha(Action.SHUTDOWN, title, timeout, longest)
-        step = start_stop.stop_step({guest.place: timeout}, id=f"{Action.SHUTDOWN}/{guest.vmid}", title=title)
-        return self._queued(replace(step, timeout=longest))
+            return self._stop_through_ha(Action.SHUTDOWN, title, timeout, longest, revert)
+        is_off = partial(gates.does_not_run, node=guest.node, vmid=guest.vmid)
+        return start_stop.stop_step(
+            {guest.place: timeout},
+            id=f"{Action.SHUTDOWN}/{guest.vmid}",
+            title=title,
+            reads=READS,
+            gate_reads=_HA_READS,
+            gate=(partial(checks.is_managed_as_planned, guest=guest),),
+            revocable=True,
+            settled=(partial(checks.task_had_effect, guest=guest, task=guest.place.task, effect=is_off),),
+            timeout=longest,
+            **self._queue_options(revert),
+        )
 
-    def _stop(self) -> Step:
+    def _stop(self, revert: Revert | None) -> ActionStep:
         guest = self.guest
         title, timeout = f"stop {guest.label}", self.rounds * _STOP_TIMEOUT
         if guest.ha_state:
-            return self._stop_through_ha(Action.STOP, title, 0, timeout)
+            return self._stop_through_ha(Action.STOP, title, 0, timeout, revert)
         options = () if guest.node in self.premise.without_overrule else ("--overrule-shutdown", "1")
         # Hanging shutdowns may hold the guest's usual task and all of the usual slots.
-        command = guest.place.command(Action.STOP.value, *options, max_parallel=2 * MAX_PARALLEL)
-        assert command.queued is not None
-        command = replace(command, queued=replace(command.queued, name=f"stop-{guest.vmid}"))
-        effect = partial(gates.does_not_run, node=guest.node, vmid=guest.vmid)
-        return self._native(Action.STOP, title, command, effect, timeout=timeout)
-
-    def _reboot(self) -> Step:
-        guest = self.guest
-        step = self._native(
-            Action.REBOOT,
-            f"reboot {guest.label}",
-            guest.place.command(Action.REBOOT.value, "--timeout", str(self.timeout), max_parallel=MAX_PARALLEL),
-            partial(checks.old_process_has_ended, guest=guest),
-            timeout=self.timeout + _START_TIMEOUT,
+        task = f"stop-{guest.vmid}"
+        command = guest.place.command(
+            Action.STOP.value, *options, max_parallel=2 * MAX_PARALLEL, task=task, revocable=True
         )
-        return replace(
-            step,
-            reads=step.reads | guest_state.READS | {GUEST_INSTANCES},
+        is_off = partial(gates.does_not_run, node=guest.node, vmid=guest.vmid)
+        return ActionStep(
+            id=f"{Action.STOP}/{guest.vmid}",
+            title=title,
+            reads=READS,
+            gate_reads=_HA_READS,
+            gate=self._queue_gate(task),
+            act=(command,),
+            targets=(Target(guest.vmid, _ACCESS[Action.STOP]),),
+            done=(is_off,),
+            settled=(partial(checks.task_had_effect, guest=guest, task=task, effect=is_off),),
+            timeout=timeout,
+            **self._queue_options(revert),
+        )
+
+    def _reboot(self, delay: int) -> ActionStep:
+        guest, task = self.guest, self.guest.place.task
+        command = guest.place.command(
+            Action.REBOOT.value, "--timeout", str(self.timeout), max_parallel=MAX_PARALLEL, revocable=True
+        )
+        has_ended = partial(checks.old_process_has_ended, guest=guest)
+        options = self._queue_options(None, stable_for=delay)
+        options["leftovers"] = partial(guest_repairs, promise=guest.promise(running=True))
+        return ActionStep(
+            id=f"{Action.REBOOT}/{guest.vmid}",
+            title=f"reboot {guest.label}{_then_wait(delay)}",
+            reads=READS | guest_state.READS | {GUEST_INSTANCES},
+            gate_reads=_HA_READS,
             gate=(
                 partial(checks.can_start_guests, node=guest.node),
                 partial(gates.runs_on, node=guest.node, vmid=guest.vmid),
                 partial(pending_imports.no_import_pending, places=((guest.node, guest.vmid),)),
-                *step.gate,
+                *self._queue_gate(task),
             ),
+            act=(command,),
+            targets=(Target(guest.vmid, _ACCESS[Action.REBOOT]),),
             done=(partial(checks.runs_after_reboot, guest=guest),),
+            settled=(partial(checks.task_had_effect, guest=guest, task=task, effect=has_ended),),
+            timeout=self.timeout + _START_TIMEOUT,
             diagnosis=start_diagnosis((guest.vmid,)),
-            leftovers=partial(guest_repairs, promise=guest.promise(running=True)),
+            **options,
         )
 
-    def _resume(self) -> Step:
-        guest = self.guest
-        step = self._native(
-            Action.RESUME,
-            f"resume {guest.label}",
-            guest.place.command(Action.RESUME.value, max_parallel=MAX_PARALLEL),
-            partial(checks.is_running_in_qemu, guest=guest),
-            timeout=self.rounds * _STOP_TIMEOUT,
-        )
-        gate: tuple[Check, ...] = (*step.gate, partial(checks.no_other_node_runs, guest=guest))
-        return replace(step, gate=gate, reads=step.reads | checks.QEMU_READS, stable_for=_RESUME_STABLE_SECONDS)
-
-    def _native(self, action: Action, title: str, command: Command, effect: Check, *, timeout: float) -> Step:
-        assert command.queued is not None
-        idle = partial(detached_tasks.is_not_running, node=command.node, task=command.queued.name)
-        id_ = f"{action}/{self.guest.vmid}"
-        step = Step(id=id_, title=title, gate=(idle,), act=(command,), done=(effect,), timeout=timeout)
-        return self._queued(replace(step, targets=(Target(self.guest.vmid, _ACCESS[action]),)))
-
-    def _queued(self, step: Step) -> Step:
-        """Complete a step with one queued command and one effect. The command is dropped if the run ends first."""
-        (command,), (effect,) = step.act, step.done
-        assert command.queued is not None
-        return replace(
-            step,
-            reads=READS,
+    def _resume(self) -> ActionStep:
+        guest, task = self.guest, self.guest.place.task
+        runs = partial(checks.is_running_in_qemu, guest=guest)
+        return ActionStep(
+            id=f"{Action.RESUME}/{guest.vmid}",
+            title=f"resume {guest.label}",
+            reads=READS | checks.QEMU_READS,
             gate_reads=_HA_READS,
+            gate=(*self._queue_gate(task), partial(checks.no_other_node_runs, guest=guest)),
+            act=(guest.place.command(Action.RESUME.value, max_parallel=MAX_PARALLEL, revocable=True),),
+            targets=(Target(guest.vmid, _ACCESS[Action.RESUME]),),
+            done=(runs,),
+            settled=(partial(checks.task_had_effect, guest=guest, task=task, effect=runs),),
+            timeout=self.rounds * _STOP_TIMEOUT,
+            **self._queue_options(None, stable_for=_RESUME_STABLE_SECONDS),
+        )
+
+    def _queue_gate(self, task: str) -> tuple[Check, ...]:
+        is_idle = partial(detached_tasks.is_not_running, node=self.guest.node, task=task)
+        return is_idle, partial(checks.is_managed_as_planned, guest=self.guest)
+
+    def _queue_options(self, revert: Revert | None, *, stable_for: float = 0.0) -> ActionOptions:
+        """Return the fields that all steps with one queued command have in common."""
+        return ActionOptions(
             allow_cached_facts=True,
-            gate=(*step.gate, partial(checks.is_managed_as_planned, guest=self.guest)),
             gate_timeout=_GATE_TIMEOUT,
-            act=(replace(command, queued=replace(command.queued, revocable=True)),),
-            settled=(partial(checks.task_had_effect, guest=self.guest, task=command.queued.name, effect=effect),),
-            watch=(watch_queue(command.node),),
+            watch=(watch_queue(self.guest.node),),
+            stable_for=float(stable_for),
+            revert=revert,
             atomic=True,
         )
 
-    def _stop_through_ha(self, action: Action, title: str, seconds: int, timeout: float) -> Step:
+    def _stop_through_ha(
+        self, action: Action, title: str, seconds: int, timeout: float, revert: Revert | None
+    ) -> ActionStep:
         """Return the step that sends the CRM the request that ``qm`` and ``pct`` would send. 0 *seconds* is a stop."""
         sid = self.guest.sid
         gate = (partial(crm_commands.resource_accepts_commands, sid=sid),)
-        return self._through_ha(action, title, ("crm-command", "stop", sid, str(seconds)), gate, timeout)
+        return self._through_ha(action, title, ("crm-command", "stop", sid, str(seconds)), gate, timeout, revert)
 
     def _through_ha(
-        self, action: Action, title: str, arguments: tuple[str, ...], gate: tuple[Check, ...], timeout: float
-    ) -> Step:
+        self,
+        action: Action,
+        title: str,
+        arguments: tuple[str, ...],
+        gate: tuple[Check, ...],
+        timeout: float,
+        revert: Revert | None,
+        *,
+        delay: int = 0,
+    ) -> ActionStep:
         guest, node, running = self.guest, self.premise.ha_node, action is Action.START
-        return Step(
+        return ActionStep(
             id=f"{action}/{guest.vmid}",
-            title=f"{title} through HA",
+            title=f"{title} through HA{_then_wait(delay)}",
             reads=READS | guest_state.READS,
             allow_cached_facts=True,
             gate=(
@@ -287,15 +325,17 @@ class _StepBuilder:
             gate_timeout=_HA_GATE_TIMEOUT + (0 if running else self.timeout),
             act=(Command(node, ("ha-manager", *arguments), _HA_COMMAND_TIMEOUT),),
             targets=(Target(guest.vmid, _ACCESS[action]),),
+            consequences=requested_states([(guest.sid, STARTED)]) if running else None,
             done=(partial(guest_state.guests_as_promised, promises=(guest.promise(running=running),)),),
             settled=(partial(checks.ha_has_accepted_request, guest=guest, running=running),),
             timeout=timeout + _HA_MARGIN,
+            stable_for=float(delay),
+            revert=revert,
             atomic=True,
+            diagnosis=start_diagnosis((guest.vmid,)) if running else None,
         )
 
 
-def _delayed(step: Step, seconds: int) -> Step:
-    """Return *step* so that it ends only after the guest has been running for *seconds*."""
-    if not seconds:
-        return step
-    return replace(step, title=f"{step.title}, then wait {duration(seconds)}", stable_for=float(seconds))
+def _then_wait(seconds: int) -> str:
+    """Return the end of the title of a step that ends only after the guest has been running for *seconds*."""
+    return f", then wait {duration(seconds)}" if seconds else ""

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guests.owed_starts import OWED_STARTS, RECORD
 from pvefleet.guests.owed_program import LOCKS
@@ -23,7 +22,9 @@ _TIMEOUT = 20.0
 _UNREAD = unmet(f"{RECORD} could not be read")
 
 
-def owe_starts_step(node: str, reasons: Mapping[int, str], *, id: str, by: str, event: str) -> Step:
+def owe_starts_step(
+    node: str, reasons: Mapping[int, str], *, id: str, by: str, event: str, title: str = ""
+) -> ActionStep:
     """Return the step that records through the quorate *node* that guests should be running.
 
     *reasons* says for each VMID why the guest is not started now. See :class:`OwedStart` for *by* and *event*.
@@ -34,16 +35,16 @@ def owe_starts_step(node: str, reasons: Mapping[int, str], *, id: str, by: str, 
         by_reason.setdefault(reasons[vmid], []).append(vmid)
     arguments = ("owe", by, event, json.dumps(by_reason))
     done = partial(_are_recorded, node=node, vmids=vmids, event=event)
-    return _step(id, f"record that {format_vmids(vmids)} should be running", node, arguments, done)
+    return _step(id, title or f"record that {format_vmids(vmids)} should be running", node, arguments, done)
 
 
-def forget_starts_step(node: str, vmids: Sequence[int], *, id: str) -> Step:
+def forget_starts_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
     """Return the step that removes guests from the record, through the quorate *node*."""
     title = f"remove {format_vmids(vmids)} from the guests that are waiting for a start"
     return _step(id, title, node, ("forget", *map(str, vmids)), partial(_are_forgotten, node=node, vmids=vmids))
 
 
-def record_failover_step(node: str, *, home: str, moved: Sequence[int], owed: Sequence[int], event: str) -> Step:
+def record_failover_step(node: str, *, home: str, moved: Sequence[int], owed: Sequence[int], event: str) -> ActionStep:
     """Return the step that records through the quorate *node* that guests have left *home*.
 
     *home* is the cluster's name of the failed node, and *owed* are the guests that should be running.
@@ -51,31 +52,33 @@ def record_failover_step(node: str, *, home: str, moved: Sequence[int], owed: Se
     arguments = ("failover", home, event, json.dumps(sorted(moved)), json.dumps(sorted(owed)))
     done = partial(_are_recorded, node=node, vmids=moved, event=event)
     # A start or a failback may settle the record before the run is resumed.
-    return replace(_step("record", "record the failover", node, arguments, done), trust_journal=True)
+    return _step("record", "record the failover", node, arguments, done, OnResume.TRUST_JOURNAL)
 
 
 def record_restore_step(
     node: str, vmid: int, *, home: str, volumes: Sequence[str], keep_start: bool, event: str
-) -> Step:
+) -> ActionStep:
     """Return the step that records through the quorate *node* that a restored guest has left *volumes* on *home*.
 
     With *keep_start*, a start that is recorded for the guest remains owed.
     """
     arguments = ("restore", home, event, str(vmid), json.dumps(keep_start), *volumes)
     done = partial(_is_restore_recorded, node=node, vmid=vmid, home=home, event="" if keep_start else event)
-    step = _step(f"record/{vmid}", f"record that guest {vmid} came from {home}", node, arguments, done)
-    return replace(step, trust_journal=True)
+    title = f"record that guest {vmid} came from {home}"
+    return _step(f"record/{vmid}", title, node, arguments, done, OnResume.TRUST_JOURNAL)
 
 
-def forget_failover_step(node: str, vmids: Sequence[int], *, id: str) -> Step:
+def forget_failover_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
     """Return the step that removes the guests' failbacks and starts from the record, through the quorate *node*."""
     done = partial(_are_forgotten, node=node, vmids=vmids, with_failback=True)
     return _step(id, f"forget the failover of {format_vmids(vmids)}", node, ("remove", *map(str, vmids)), done)
 
 
-def _step(id: str, title: str, node: str, arguments: Sequence[str], done: Check) -> Step:
+def _step(
+    id: str, title: str, node: str, arguments: Sequence[str], done: Check, on_resume: OnResume = OnResume.REPORT
+) -> ActionStep:
     argv = ("python3", "-I", "-S", "-c", python_program("pvefleet.guests.owed_program"), "/etc/pve", *arguments)
-    return Step(
+    return ActionStep(
         id=id,
         title=title,
         reads=frozenset({OWED_STARTS}),
@@ -83,7 +86,7 @@ def _step(id: str, title: str, node: str, arguments: Sequence[str], done: Check)
         act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update {RECORD}"),),
         done=(done,),
         timeout=_TIMEOUT,
-        independent=True,
+        on_resume=on_resume,
         atomic=True,
         cfs_locks=LOCKS,
     )

@@ -15,10 +15,11 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import off_option
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
 from pvefleet.evidence.checks import UNREACHABLE_BMC_CAUTION, needs_only_statement, needs_statement_for_bmc
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -182,7 +183,7 @@ class RemoveLock(Procedure[Premise]):
         other_nodes = () if premise.lock in LOCAL_LOCKS else (partial(are_all_tasks_known, owner=place.node),)
         yield Lane(
             (
-                Step(
+                ActionStep(
                     id=f"unlock/{place.vmid}",
                     title=f"remove the {premise.lock} lock from {place.label}",
                     reads=READS,

@@ -15,10 +15,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.steps import Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC
@@ -133,11 +134,15 @@ class DisarmHa(_SwitchHa):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the step that disarms HA; nothing if HA is already disarmed or has no resources."""
         if premise.used and not premise.disarmed:
-            step = disarm_steps.disarm_step(
-                premise.through, self.mode, stop_services_on=premise.service_nodes, offline=premise.offline
-            )
             rearm = disarm_steps.arm_step(premise.through, start_services_on=premise.service_nodes)
-            yield Lane((replace(step, temporary=True, undo=rearm),))
+            step = disarm_steps.disarm_step(
+                premise.through,
+                self.mode,
+                stop_services_on=premise.service_nodes,
+                offline=premise.offline,
+                revert=Revert.on_abort(rearm),
+            )
+            yield Lane((step,))
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,9 +242,14 @@ class ArmHa(_SwitchHa):
         if premise.disarmed:
             # Fail immediately instead of waiting for an offline node: the operator wants the answer now.
             ignored = keep_in_place.ignored_sids(premise.kept)
-            step = disarm_steps.arm_step(premise.through, start_services_on=premise.service_nodes, left_ignored=ignored)
+            arm = disarm_steps.arm_step(
+                premise.through,
+                start_services_on=premise.service_nodes,
+                left_ignored=ignored,
+                gate_timeout=0.0,
+                atomic=True,
+            )
             keep = keep_in_place.keep_steps(premise.kept, through=premise.through)
-            arm = replace(step, gate_timeout=0.0, atomic=True)
             arming = keep_stopped.around_arm_step(arm, premise.stay_stopped, through=premise.through)
             yield Lane((*keep, *arming, *guest_state.verification_step(premise.promises)))
 

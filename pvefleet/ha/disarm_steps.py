@@ -16,16 +16,18 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.releases import lacks_disarm_command
-from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.findings.restart import HA_NOT_DISARMABLE
+from pvefleet.guests.steps import guest_state
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import saved_states, systemd_services
 
 _TRANSITION_STATES = frozenset({"migrate", "relocate", "fence", "recovery"})
@@ -64,12 +66,17 @@ def with_ha_disarmed(steps: Iterable[Step], *, through: str) -> tuple[Step, ...]
     if not through:
         return tuple(steps)
     arm = arm_step(through)
-    return (replace(disarm_step(through), restored_by=arm.id), *steps, arm)
+    return (disarm_step(through, revert=Revert.in_lane(arm)), *steps, arm)
 
 
 def disarm_step(
-    through: str, mode: str = "freeze", *, stop_services_on: Sequence[str] = (), offline: Sequence[str] = ()
-) -> Step:
+    through: str,
+    mode: str = "freeze",
+    *,
+    stop_services_on: Sequence[str] = (),
+    offline: Sequence[str] = (),
+    revert: Revert | None = None,
+) -> ActionStep:
     """Return the step that disarms HA.
 
     Args:
@@ -81,63 +88,71 @@ def disarm_step(
     """
     members = partial(are_other_nodes_members, offline=offline) if offline else cluster_health.all_nodes_are_members
     at_rest = partial(no_resource_must_move, offline=offline)
-    step = Step(
+    act: list[Command] = []
+    done: list[Check] = []
+    if stop_services_on:
+        is_ready: Check = partial(systemd_services.can_stop_ha_services, offline=offline)
+        done.append(partial(systemd_services.are_ha_services_stopped, offline=offline))
+        if mode == "ignore":
+            act.append(saved_states.ignore_all_command(through))
+            done.append(saved_states.are_all_resources_ignored)
+        act += systemd_services.stop_commands(stop_services_on)
+    else:
+        is_ready = partial(cluster_health.is_ha_settled, except_nodes=offline)
+        act.append(Command(through, ("ha-manager", "crm-command", "disarm-ha", mode), _COMMAND_TIMEOUT))
+        done.append(partial(cluster_health.is_ha_disarmed, offline=offline))
+    return ActionStep(
         id="ha/disarm",
         title="disarm HA: guests keep running, fencing and recovery are suspended",
         reads=_READS,
-        gate=(members, partial(cluster_health.is_ha_settled, except_nodes=offline), at_rest),
-        act=(Command(through, ("ha-manager", "crm-command", "disarm-ha", mode), _COMMAND_TIMEOUT),),
-        done=(partial(cluster_health.is_ha_disarmed, offline=offline),),
+        gate=(members, is_ready, at_rest),
+        act=tuple(act),
+        done=tuple(done),
         timeout=_STEP_TIMEOUT,
         expects=expected_findings.HA_DISARMED,
-        repeatable=True,
-    )
-    if not stop_services_on:
-        return step
-    ignoring = mode == "ignore"
-    return replace(
-        step,
-        gate=(members, partial(systemd_services.can_stop_ha_services, offline=offline), at_rest),
-        act=(
-            *((saved_states.ignore_all_command(through),) if ignoring else ()),
-            *systemd_services.stop_commands(stop_services_on),
-        ),
-        done=(
-            partial(systemd_services.are_ha_services_stopped, offline=offline),
-            *((saved_states.are_all_resources_ignored,) if ignoring else ()),
-        ),
+        on_resume=OnResume.REPEAT,
+        revert=revert,
     )
 
 
-def arm_step(through: str, *, start_services_on: Sequence[str] = (), left_ignored: Sequence[str] = ()) -> Step:
+def arm_step(
+    through: str,
+    *,
+    start_services_on: Sequence[str] = (),
+    left_ignored: Sequence[str] = (),
+    promises: Sequence[GuestPromise] = (),
+    gate_timeout: float = _GATE_TIMEOUT,
+    atomic: bool = False,
+) -> ActionStep:
     """Return the step that arms HA. Every procedure, undo and cleanup that arms HA uses this step.
 
     Args:
         through: the node on which ``ha-manager`` runs.
         start_services_on: if HA was disarmed by stopping its services, the nodes on which they are started instead.
         left_ignored: the resources whose saved state is not restored.
+        promises: what must hold at the end of the step.
     """
-    step = Step(
+    act: tuple[Command, ...] = (Command(through, ("ha-manager", "crm-command", "arm-ha"), _COMMAND_TIMEOUT),)
+    done: tuple[Check, ...] = (is_ha_armed,)
+    if start_services_on:
+        restore = saved_states.restore_states_command(through, left_ignored)
+        act = (restore, *systemd_services.start_commands(start_services_on))
+        done = (systemd_services.are_lrms_active, saved_states.are_states_restored)
+    return ActionStep(
         id="ha/arm",
         title="arm HA again",
-        reads=_READS,
+        reads=_READS | guest_state.reads_for(promises),
         gate_reads=frozenset({EVIDENCE}),
         gate=(is_safe_to_arm, partial(cluster_health.is_pmxcfs_writable, node=through)),
-        gate_timeout=_GATE_TIMEOUT,
-        act=(Command(through, ("ha-manager", "crm-command", "arm-ha"), _COMMAND_TIMEOUT),),
+        gate_timeout=gate_timeout,
+        act=act,
         consequences=Consequences(changes_ha=partial(_with_ha_armed, left_ignored=left_ignored)),
-        done=(is_ha_armed,),
-        settled=(are_lrms_reporting, are_resources_protected),
+        done=done,
+        settled=(*guest_state.promise_checks(promises), are_lrms_reporting, are_resources_protected),
         timeout=_STEP_TIMEOUT + _MANAGER_LOCK_TIMEOUT,
         expects=expected_findings.HA_ARMING,
+        atomic=atomic,
     )
-    if not start_services_on:
-        return step
-    act = (
-        saved_states.restore_states_command(through, left_ignored),
-        *systemd_services.start_commands(start_services_on),
-    )
-    return replace(step, act=act, done=(systemd_services.are_lrms_active, saved_states.are_states_restored))
 
 
 def armed_model(ha: HaModel, left_ignored: Sequence[str] = ()) -> HaModel:

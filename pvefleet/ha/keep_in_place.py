@@ -19,7 +19,7 @@ from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
@@ -81,7 +81,7 @@ def keep_steps(guests: Sequence[KeptGuest], *, through: str) -> Iterator[Step]:
     """Yield the steps that keep *guests* on their nodes. ``ha-manager set`` also works while HA is disarmed."""
     for guest in guests:
         option = ("--state", IGNORED) if guest.is_ignored else ("--failback", "0")
-        yield Step(
+        yield ActionStep(
             id=f"keep/{guest.sid}",
             title=f"set {guest.sid} to ignored" if guest.is_ignored else f"turn off the failback of {guest.sid}",
             reads=frozenset({HA}),

@@ -7,7 +7,6 @@ the guest. Such a resource is therefore set to ``stopped`` before HA is armed, a
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
@@ -17,7 +16,7 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import requested_states
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
@@ -44,13 +43,20 @@ def around_arm_step(arm: Step, sids: Sequence[str], *, through: str) -> tuple[St
     """Return the step *arm* with the steps that keep the guests of these resources stopped."""
     if not sids:
         return (arm,)
-    stop = _state_step(sids, STOPPED, f"keep HA from starting {listed(sids)}", through)
     ignore = _state_step(sids, IGNORED, f"set {listed(sids)} to ignored again", through)
-    return replace(stop, restored_by=ignore.id, trust_journal=True), arm, ignore
+    title = f"keep HA from starting {listed(sids)}"
+    return _state_step(sids, STOPPED, title, through, OnResume.TRUST_JOURNAL, Revert.in_lane(ignore)), arm, ignore
 
 
-def _state_step(sids: Sequence[str], state: str, title: str, through: str) -> Step:
-    return Step(
+def _state_step(
+    sids: Sequence[str],
+    state: str,
+    title: str,
+    through: str,
+    on_resume: OnResume = OnResume.REQUIRE,
+    revert: Revert | None = None,
+) -> ActionStep:
+    return ActionStep(
         id=f"keep-stopped/{state}",
         title=title,
         reads=frozenset({HA}),
@@ -60,6 +66,8 @@ def _state_step(sids: Sequence[str], state: str, title: str, through: str) -> St
         consequences=requested_states((sid, state) for sid in sids),
         done=(partial(_have_state, sids=sids, state=state),),
         timeout=_TIMEOUT,
+        on_resume=on_resume,
+        revert=revert,
     )
 
 

@@ -13,13 +13,14 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
+from pvefleet.guests.steps import guest_state
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import estimate, impact, resource_steps, rule_steps
 from pvefleet.ha.manage_rules import READS
@@ -80,24 +81,31 @@ class _ManageGroup(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a step for the group and one for its members, ordered so that no resource refers to a missing group."""
+        changes_group, members_come_last = premise.before != premise.after, premise.after is not None
+        # A single step that fails leaves nothing half done, so the run releases its lease.
+        is_single = not (changes_group and premise.guests)
+        through, pause = premise.through, rule_steps.pause_before(premise.promises)
         steps = []
-        if premise.before != premise.after:
-            steps.append(
-                rule_steps.change_rule_step(self.group, premise.before, premise.after, through=premise.through)
+        if changes_group:
+            stable_for = pause if is_single or not members_come_last else 0.0
+            step = rule_steps.change_rule_step(
+                self.group, premise.before, premise.after, through=through, stable_for=stable_for, atomic=is_single
             )
+            steps.append(step)
         if premise.guests:
-            names = ", ".join(guest.shown for guest in premise.guests)
-            title = f"update the members of HA group {self.group}: {names}"
-            steps.append(
-                resource_steps.change_resources_step(
-                    premise.guests, through=premise.through, id=f"members/{self.group}", title=title
-                )
+            names, id_ = ", ".join(guest.shown for guest in premise.guests), f"members/{self.group}"
+            step = resource_steps.change_resources_step(
+                premise.guests,
+                through=through,
+                id=id_,
+                title=f"update the members of HA group {self.group}: {names}",
+                stable_for=pause if is_single or members_come_last else 0.0,
+                revert=resource_steps.revert_of(premise.guests, through=through, id=id_),
+                atomic=is_single,
             )
-        if len(steps) == 1:
-            # A single step that fails leaves nothing half done, so the run releases its lease.
-            steps = [replace(steps[0], atomic=True)]
+            steps.insert(len(steps) if members_come_last else 0, step)
         if steps:
-            yield Lane(rule_steps.with_move_verification(steps if premise.after else steps[::-1], premise.promises))
+            yield Lane((*steps, *guest_state.verification_step(premise.promises)))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""

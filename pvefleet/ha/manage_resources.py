@@ -16,9 +16,9 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -142,10 +142,16 @@ class _ManageGuests(Procedure[Premise]):
         if premise.guests:
             names = ", ".join(guest.shown for guest in premise.guests)
             step = resource_steps.change_resources_step(
-                premise.guests, through=premise.through, id=self.name, title=self.title(names)
+                premise.guests,
+                through=premise.through,
+                id=self.name,
+                title=self.title(names),
+                reads=guest_state.reads_for(premise.promises),
+                settled=(*guest_state.ha_error_checks(premise.promises), *resource_steps.state_checks(premise.guests)),
+                revert=resource_steps.revert_of(premise.guests, through=premise.through, id=self.name),
+                atomic=True,
             )
-            step = guest_state.with_ha_error_details(step, premise.promises)
-            yield Lane((replace(step, atomic=True), *guest_state.verification_step(premise.promises)))
+            yield Lane((step, *guest_state.verification_step(premise.promises)))
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Name the command that clears the HA state ``error``, in which a failed start or shutdown ends."""

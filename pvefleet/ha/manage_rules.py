@@ -16,8 +16,8 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
@@ -29,6 +29,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.ha import NODE_PRIORITIES_EQUALIZED, RULE_WITHOUT_NODE, RULE_WOULD_CONFLICT
+from pvefleet.guests.steps import guest_state
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha import estimate, impact, rule_steps
 from pvefleet.ha.resource_steps import ha_manager_node
@@ -104,9 +105,10 @@ class _ManageRule(Procedure[Premise]):
                 premise.after,
                 through=premise.through,
                 unmanaged=premise.unmanaged,
+                stable_for=rule_steps.pause_before(premise.promises),
                 atomic=True,
             )
-            yield Lane(rule_steps.with_move_verification((step,), premise.promises))
+            yield Lane((step, *guest_state.verification_step(premise.promises)))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""

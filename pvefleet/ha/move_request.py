@@ -18,7 +18,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.consequences import Consequences
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -156,23 +157,25 @@ class MoveRequest:
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the step that moves the guest; nothing if the guest is already on the target node."""
         if premise.through:
-            step = self._step(premise, self.node, premise.pve_name)
-            back = self._step(premise, premise.source, premise.source_pve_name or premise.source)
-            yield Lane((replace(step, undo=replace(back, id=f"{step.id}/back")),))
+            id_ = f"{self.verb}/{premise.sid}"
+            back = self._step(f"{id_}/back", premise, premise.source, premise.source_pve_name or premise.source)
+            yield Lane((self._step(id_, premise, self.node, premise.pve_name, Revert.on_undo(back)),))
 
-    def _step(self, premise: Premise, node: str, pve_name: str) -> Step:
+    def _step(self, id: str, premise: Premise, node: str, pve_name: str, revert: Revert | None = None) -> ActionStep:
         sids, promises = (premise.sid, *premise.along), premise.promises(node)
         effect = "running VMs migrate live, containers restart"
         if self.verb == RELOCATE:
             effect = f"running guests are shut down and restarted ({shutdown_warning(sids)})"
         restarted = [sid for sid in sids if self.verb == RELOCATE or sid.startswith("ct:")]
-        step = Step(
-            id=f"{self.verb}/{premise.sid}",
+        return ActionStep(
+            id=id,
             title=f"{self.verb} {', '.join(sids)} to {node} through HA: {effect}",
             reads=guest_state.READS,
+            gate_reads=pending_imports.STALE_IMPORT_READS,
             gate=(
                 crm_commands.crm_accepts_commands,
                 *(partial(crm_commands.resource_accepts_commands, sid=sid) for sid in sids),
+                partial(pending_imports.no_stale_import, places=tuple(_places(node, sids))),
             ),
             gate_timeout=_GATE_TIMEOUT,
             act=(crm_commands.crm_move_command(premise.through, self.verb, premise.sid, pve_name),),
@@ -186,9 +189,9 @@ class MoveRequest:
             diagnosis=migration_diagnosis((promise.vmid for promise in promises), node, live=self.verb == MIGRATE),
             timeout=STALL_SECONDS if self.verb == MIGRATE else _RELOCATE_TIMEOUT,
             transfers=Transfers(TransferKind.MIGRATION, vmids=tuple(promise.vmid for promise in promises)),
+            revert=revert,
             atomic=True,
         )
-        return pending_imports.with_migration_gate(step, *_places(node, sids))
 
 
 def _places(node: str, sids: tuple[str, ...]) -> Iterator[pending_imports.Place]:

@@ -17,9 +17,10 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -45,6 +46,8 @@ from pvefleet.ha.resource_steps import (
     ha_manager_node,
     has_reached_state,
     has_settings,
+    revert_of,
+    settings_checks,
 )
 from pvefleet.ha.rule_settings import require_group_support, require_rule_support
 from pvefleet.ha.rule_steps import RuleChange
@@ -174,17 +177,14 @@ class RecoverGuest(Procedure[Premise]):
         if self.way == WIDEN:
             yield Lane((*_relax_rule_steps(premise), *_verification(premise, running=premise.before.state == STARTED)))
         elif self.way == STOP:
-            yield Lane((replace(_disable_step(premise), atomic=True),))
+            yield Lane((_reset_step(premise),))
         else:
             remove_first = self.way == KEEP or premise.is_misplaced
-            first = replace(
-                _remove_step(premise) if remove_first else _disable_step(premise), restored_by=_START_STEP_ID, undo=None
-            )
+            start = _start_step(premise, None if remove_first else replace(premise.before, state=DISABLED))
+            first = _remove_step(premise, start) if remove_first else _reset_step(premise, start)
             if self.way == RESTART:
-                lock_check = partial(is_guest_unlocked, vmid=premise.vmid)
-                first = replace(first, gate=(*first.gate, lock_check), gate_reads=frozenset({GUEST_CONFIGS}))
-            start_step = _start_step(premise, None if remove_first else replace(premise.before, state=DISABLED))
-            yield Lane((first, start_step, *_verification(premise, running=True)))
+                first = first.with_gate(partial(is_guest_unlocked, vmid=premise.vmid), reads={GUEST_CONFIGS})
+            yield Lane((first, start, *_verification(premise, running=True)))
 
 
 def _verification(premise: Premise, *, running: bool) -> tuple[Step, ...]:
@@ -202,38 +202,52 @@ def _relaxed_rule_changes(facts: ClusterFacts, resource: StuckResource) -> tuple
 
 def _relax_rule_steps(premise: Premise) -> tuple[Step, ...]:
     """Return the steps that change the rules."""
-    steps = (
-        rule_steps.change_rule_step(
-            rule.name, rule.before, rule.after, through=premise.through, unmanaged=rule.unmanaged
-        )
-        for rule in premise.rules
-    )
+
     gate: tuple[Check, ...] = (
         crm_commands.crm_accepts_commands,
         partial(is_not_running_anywhere, vmid=premise.vmid),
         partial(pending_imports.no_import_where_ha_starts, vmids=(premise.vmid,)),
     )
-    return tuple(replace(step, gate=(*step.gate, *gate), gate_reads=frozenset({GUESTS})) for step in steps)
+    return tuple(
+        rule_steps.change_rule_step(
+            rule.name,
+            rule.before,
+            rule.after,
+            through=premise.through,
+            unmanaged=rule.unmanaged,
+            gate=gate,
+            gate_reads=frozenset({GUESTS}),
+        )
+        for rule in premise.rules
+    )
 
 
-def _disable_step(premise: Premise) -> Step:
-    """Return the step that disables the resource, which clears its error or ends its recovery, and stops the guest."""
+def _reset_step(premise: Premise, start: ActionStep | None = None) -> ActionStep:
+    """Return the step that disables the resource, which clears its error or ends its recovery, and stops the guest.
+
+    The later step *start* enables the resource again.
+    """
     after = ResourceChange(premise.sid, premise.shown, premise.before, replace(premise.before, state=DISABLED))
     title = f"set HA resource {premise.shown} to disabled to reset its HA state"
     if premise.running:
         title += f"; this shuts the guest down ({shutdown_warning((premise.sid,))})"
-    step = change_resources_step((after,), through=premise.through, id=_DISABLE_STEP_ID, title=title)
-    step = replace(
-        step,
-        gate=(*step.gate, crm_commands.crm_accepts_commands),
-        settled=(partial(is_resource_reset, sid=premise.sid),),
-    )
+
     # A guest that was not running may be on a node that is down, where its state cannot be read.
     promises = (GuestPromise.for_resource(premise.sid, running=False),) if premise.running else ()
-    return guest_state.with_verification(step, promises)
+    return change_resources_step(
+        (after,),
+        through=premise.through,
+        id=_DISABLE_STEP_ID,
+        title=title,
+        reads=guest_state.reads_for(promises),
+        gate=(crm_commands.crm_accepts_commands,),
+        settled=(*guest_state.promise_checks(promises), partial(is_resource_reset, sid=premise.sid)),
+        revert=Revert.in_lane(start) if start else revert_of((after,), through=premise.through, id=_DISABLE_STEP_ID),
+        atomic=start is None,
+    )
 
 
-def _remove_step(premise: Premise) -> Step:
+def _remove_step(premise: Premise, start: ActionStep) -> ActionStep:
     """Return the step that removes the resource from HA temporarily. In ``error``, HA accepts only this or disabling.
 
     The rules that list the resource stay. The CRM must have dropped the resource before it is added again, or it would
@@ -241,33 +255,39 @@ def _remove_step(premise: Premise) -> Step:
     """
     removal = ResourceChange(premise.sid, premise.shown, premise.before, None)
     title = f"temporarily remove {premise.shown} from HA without starting or stopping the guest"
-    step = change_resources_step((removal,), through=premise.through, id=_REMOVE_STEP_ID, title=title)
-    return replace(step, gate=(*step.gate, crm_commands.crm_accepts_commands))
+    return change_resources_step(
+        (removal,),
+        through=premise.through,
+        id=_REMOVE_STEP_ID,
+        title=title,
+        gate=(crm_commands.crm_accepts_commands,),
+        revert=Revert.in_lane(start),
+    )
 
 
-def _start_step(premise: Premise, current: HaSettings | None) -> Step:
+def _start_step(premise: Premise, current: HaSettings | None) -> ActionStep:
     """Return the step that sets the resource to ``started``. It has no undo, because that would restore the error."""
     started = replace(premise.before, state=STARTED)
     restored = ResourceChange(premise.sid, premise.shown, current, started)
-    step = change_resources_step(
-        (restored,), through=premise.through, id=_START_STEP_ID, title=f"set HA resource {premise.shown} to started"
-    )
+
     # run.undo and run.clean run this step without having waited for the previous one.
     cleared = (
         partial(has_reached_state, sid=premise.sid, state="")
         if current is None
         else partial(_is_error_cleared, sid=premise.sid)
     )
-    return replace(
-        step,
-        gate=(*step.gate, cleared),
+    return change_resources_step(
+        (restored,),
+        through=premise.through,
+        id=_START_STEP_ID,
+        title=f"set HA resource {premise.shown} to started",
+        gate=(cleared,),
         gate_timeout=_CLEAR_TIMEOUT,
         data_checks=(partial(_has_no_other_settings, sid=premise.sid, wanted=started),) if current is None else (),
-        done=(*step.done, partial(_has_start_begun, sid=premise.sid)),
+        done=(*settings_checks((restored,)), partial(_has_start_begun, sid=premise.sid)),
         settled=(partial(_start_attempt_over, sid=premise.sid),),
         diagnosis=start_diagnosis((premise.vmid,)),
         timeout=_START_TIMEOUT,
-        undo=None,
     )
 
 

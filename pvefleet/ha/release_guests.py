@@ -20,7 +20,7 @@ from pvefleet.core.advice import NextStep, native_step
 from pvefleet.engine import attempts
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
@@ -221,8 +221,13 @@ def error_state_note(errored_resources: Sequence[ResourceInError]) -> str:
 
 
 def with_resource_ignored(
-    steps: Iterable[Step], *, sid: str, state: str, through: str, errored_resources: Sequence[ResourceInError] = ()
-) -> tuple[Step, ...]:
+    steps: Iterable[ActionStep],
+    *,
+    sid: str,
+    state: str,
+    through: str,
+    errored_resources: Sequence[ResourceInError] = (),
+) -> tuple[ActionStep, ...]:
     """Return *steps* preceded by a step that sets the resource to ``ignored`` and followed by one that restores it.
 
     Args:
@@ -238,20 +243,7 @@ def with_resource_ignored(
         has_requested_state, sid=sid, state=state, or_state=DISABLED if errored_resources else "", is_premise=True
     )
     is_ignored = partial(has_requested_state, sid=sid, state=IGNORED)
-    ignore_step = Step(
-        id=f"ha/ignore/{sid}",
-        title=f"set HA resource {sid} to ignored{error_state_note(errored_resources)}",
-        reads=_READS,
-        gate=(writable, has_original_state),
-        act=(ignore_command(through, (sid,), errored_resources),),
-        targets=resource_targets((sid,)),
-        done=(partial(is_ignored_or_removed, sid=sid) if errored_resources else is_ignored,),
-        settled=(partial(is_released_by_crm, sid=sid),),
-        timeout=_STEP_TIMEOUT,
-        restored_by=f"ha/back/{sid}",
-        repeatable=True,
-    )
-    restore_step = Step(
+    restore_step = ActionStep(
         id=f"ha/back/{sid}",
         title=f"set HA resource {sid} back to {state}",
         reads=_READS,
@@ -261,5 +253,18 @@ def with_resource_ignored(
         consequences=restore_consequences({sid: state}, errored_resources),
         done=(partial(has_requested_state, sid=sid, state=state),),
         timeout=_STEP_TIMEOUT,
+    )
+    ignore_step = ActionStep(
+        id=f"ha/ignore/{sid}",
+        title=f"set HA resource {sid} to ignored{error_state_note(errored_resources)}",
+        reads=_READS,
+        gate=(writable, has_original_state),
+        act=(ignore_command(through, (sid,), errored_resources),),
+        targets=resource_targets((sid,)),
+        done=(partial(is_ignored_or_removed, sid=sid) if errored_resources else is_ignored,),
+        settled=(partial(is_released_by_crm, sid=sid),),
+        timeout=_STEP_TIMEOUT,
+        revert=Revert.in_lane(restore_step),
+        on_resume=OnResume.REPEAT,
     )
     return (ignore_step, *steps, restore_step)

@@ -8,20 +8,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import Unpack
 
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.runs.storage import prefer_writable
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionOptions, ActionStep, Diagnosis, Revert
 from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
 from pvefleet.guests.steps import pending_imports
 
 STARTED, STOPPED, DISABLED, IGNORED = "started", "stopped", "disabled", "ignored"
@@ -137,11 +139,23 @@ def ha_manager_node(facts: ClusterFacts, view: HaModel) -> str:
     return master if master in newest else next(iter(newest), "")
 
 
-def change_resources_step(guests: Sequence[ResourceChange], *, through: str, id: str, title: str) -> Step:
-    """Return the step that changes the HA settings of *guests*, with its undo."""
+def revert_of(guests: Sequence[ResourceChange], *, through: str, id: str) -> Revert:
+    """Return the undo of the step *id* that changes the HA settings of *guests*."""
     reverted = [ResourceChange(guest.sid, guest.shown, guest.after, guest.before) for guest in guests]
-    undo = _change_step(reverted, through, f"{id}/back", "restore the previous HA resource settings")
-    return _change_step(guests, through, id, title, undo=undo)
+    title = "restore the previous HA resource settings"
+    return Revert.on_undo(change_resources_step(reverted, through=through, id=f"{id}/back", title=title))
+
+
+def settings_checks(guests: Sequence[ResourceChange]) -> tuple[Check, ...]:
+    """Return the checks that resources.cfg has the new settings of *guests*."""
+    return tuple(partial(has_settings, sid=guest.sid, wanted=guest.after) for guest in guests)
+
+
+def state_checks(guests: Sequence[ResourceChange]) -> tuple[Check, ...]:
+    """Return the checks that the CRM has brought *guests* into their new states."""
+    return tuple(
+        partial(has_reached_state, sid=guest.sid, state=guest.after.state if guest.after else "") for guest in guests
+    )
 
 
 def started_vmids(guests: Iterable[ResourceChange]) -> tuple[int, ...]:
@@ -153,27 +167,44 @@ def started_vmids(guests: Iterable[ResourceChange]) -> tuple[int, ...]:
     )
 
 
-def _change_step(guests: Sequence[ResourceChange], through: str, id: str, title: str, undo: Step | None = None) -> Step:
+def change_resources_step(
+    guests: Sequence[ResourceChange],
+    *,
+    through: str,
+    id: str,
+    title: str,
+    reads: Reads = frozenset(),
+    gate: Sequence[Check] = (),
+    gate_reads: Reads = frozenset(),
+    done: Sequence[Check] = (),
+    settled: Sequence[Check] = (),
+    timeout: float = 0.0,
+    diagnosis: Diagnosis | None = None,
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
+    """Return the step that changes the HA settings of *guests*.
+
+    *gate* adds checks. *done* replaces :func:`settings_checks`, and *settled* replaces :func:`state_checks`.
+    """
     stops = any(guest.after and guest.after.state in (STOPPED, DISABLED) for guest in guests)
     started = started_vmids(guests)
     no_import = (partial(pending_imports.no_import_where_ha_starts, vmids=started),) if started else ()
-    return Step(
+    default_timeout = (_STOP_TIMEOUT if stops else _STEP_TIMEOUT) + options.get("stable_for", 0.0)
+    return ActionStep(
         id=id,
         title=title,
-        reads=READS,
-        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), is_ha_not_disarmed, *no_import),
-        gate_reads=frozenset({GUESTS} if started else ()),
+        reads=READS | reads,
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), is_ha_not_disarmed, *no_import, *gate),
+        gate_reads=gate_reads | {GUESTS} if started else gate_reads,
         continues_after_failure=True,
         act=tuple(_commands(guests, through)),
         targets=resource_targets((guest.sid for guest in guests), Access.INTERRUPTS if stops else Access.USES),
         consequences=Consequences(resources=tuple(map(_update_of, guests))),
-        done=tuple(partial(has_settings, sid=guest.sid, wanted=guest.after) for guest in guests),
-        settled=tuple(
-            partial(has_reached_state, sid=guest.sid, state=guest.after.state if guest.after else "")
-            for guest in guests
-        ),
-        timeout=_STOP_TIMEOUT if stops else _STEP_TIMEOUT,
-        undo=undo,
+        done=tuple(done) or settings_checks(guests),
+        settled=tuple(settled) or state_checks(guests),
+        timeout=timeout or default_timeout,
+        diagnosis=diagnosis,
+        **options,
     )
 
 

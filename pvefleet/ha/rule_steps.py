@@ -11,17 +11,18 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.ha_placement.rules import resolve_rules
 from pvefleet.cluster.runs.report import GuestMove
-from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.steps.guest_state import GuestPromise, verification_step
+from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.ha.rule_settings import (
     NEGATIVE,
     POSITIVE,
@@ -73,21 +74,40 @@ def change_rule_step(
     *,
     through: str,
     unmanaged: Collection[str] = (),
+    gate: Sequence[Check] = (),
+    gate_reads: Reads = frozenset(),
+    consequences: Consequences | None = None,
+    stable_for: float = 0.0,
     atomic: bool = False,
-) -> Step:
+    is_undo: bool = False,
+) -> ActionStep:
     """Return the step that creates, changes or removes a rule or group, with an undo if one is possible.
 
     Args:
         unmanaged: the rule's guests that are not HA resources. ``ha-manager`` rejects a rule that lists one.
-        atomic: whether the step is complete without any other step.
+        gate: further checks, which need the sections *gate_reads*.
+        consequences: replaces the consequences of this change alone.
     """
-    step = replace(_change_step(name, before, after, through, unmanaged), atomic=atomic)
-    restored = before
-    if before and (after is None or after.guests != before.guests):
-        restored = replace(before, guests=tuple(sid for sid in before.guests if sid not in unmanaged))
-        if len(restored.guests) < _MIN_RESOURCES.get(restored.type, 0):
-            return step
-    return replace(step, undo=_change_step(name, after, restored, through, unmanaged, "/back"))
+    group = (after or before or RuleSettings(RuleKind.GROUP, (), ())).type == RuleKind.GROUP
+    noun = "group" if group else "rule"
+    verb = "remove" if after is None else "create" if before is None else "change"
+    has_settings = partial(has_rule_settings, name=name, group=group)
+    own_consequences = Consequences(changes_ha=partial(_with_settings, name=name, settings=after, group=group))
+    return ActionStep(
+        id=f"{noun}/{name}{'/back' if is_undo else ''}",
+        title=f"{verb} HA {noun} {name}{f': {describe_rule(after)}' if after else ''}",
+        reads=READS,
+        gate_reads=gate_reads,
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), partial(has_settings, wanted=before), *gate),
+        act=(Command(through, _argv(name, before, after, unmanaged, group=group), _COMMAND_TIMEOUT),),
+        consequences=consequences or own_consequences,
+        done=(partial(has_settings, wanted=after),),
+        settled=() if group or after is None else (partial(is_rule_applied, name=name),),
+        timeout=_STEP_TIMEOUT + stable_for,
+        stable_for=stable_for,
+        revert=None if is_undo else _revert(name, before, after, through, unmanaged),
+        atomic=atomic,
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,36 +145,24 @@ def removal_steps(rules: Sequence[RuleChange], *, through: str) -> tuple[Step, .
     """Return the steps for :func:`rule_changes_for_removal`. They share their consequences, which are checked once."""
     settings = {rule.name: rule.after for rule in rules}
     together = Consequences(changes_ha=partial(with_rules, changes=settings))
-    steps = (
-        change_rule_step(rule.name, rule.before, rule.after, through=through, unmanaged=rule.unmanaged)
+    return tuple(
+        change_rule_step(
+            rule.name, rule.before, rule.after, through=through, unmanaged=rule.unmanaged, consequences=together
+        )
         for rule in rules
     )
-    return tuple(replace(step, consequences=together) for step in steps)
 
 
-def _change_step(
-    name: str,
-    before: RuleSettings | None,
-    after: RuleSettings | None,
-    through: str,
-    unmanaged: Collection[str],
-    suffix: str = "",
-) -> Step:
-    group = (after or before or RuleSettings(RuleKind.GROUP, (), ())).type == RuleKind.GROUP
-    noun = "group" if group else "rule"
-    verb = "remove" if after is None else "create" if before is None else "change"
-    has_settings = partial(has_rule_settings, name=name, group=group)
-    return Step(
-        id=f"{noun}/{name}{suffix}",
-        title=f"{verb} HA {noun} {name}{f': {describe_rule(after)}' if after else ''}",
-        reads=READS,
-        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), partial(has_settings, wanted=before)),
-        act=(Command(through, _argv(name, before, after, unmanaged, group=group), _COMMAND_TIMEOUT),),
-        consequences=Consequences(changes_ha=partial(_with_settings, name=name, settings=after, group=group)),
-        done=(partial(has_settings, wanted=after),),
-        settled=() if group or after is None else (partial(is_rule_applied, name=name),),
-        timeout=_STEP_TIMEOUT,
-    )
+def _revert(
+    name: str, before: RuleSettings | None, after: RuleSettings | None, through: str, unmanaged: Collection[str]
+) -> Revert | None:
+    """Return the undo of a change, or None if the former rule would have too few HA resources."""
+    restored = before
+    if before and (after is None or after.guests != before.guests):
+        restored = replace(before, guests=tuple(sid for sid in before.guests if sid not in unmanaged))
+        if len(restored.guests) < _MIN_RESOURCES.get(restored.type, 0):
+            return None
+    return Revert.on_undo(change_rule_step(name, after, restored, through=through, unmanaged=unmanaged, is_undo=True))
 
 
 def _with_settings(
@@ -221,10 +229,6 @@ def promises_for_moves(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple
     return tuple(GuestPromise(guest.vmid, guest.type, running=True) for guest in guests if guest.vmid in moving)
 
 
-def with_move_verification(steps: Sequence[Step], promises: Sequence[GuestPromise]) -> tuple[Step, ...]:
-    """Return *steps* and the verification. Without a pause it would pass before HA has touched any guest."""
-    if not promises:
-        return tuple(steps)
-    *before, last = steps
-    paused = replace(last, stable_for=_CRM_REACTION_SECONDS, timeout=last.timeout + _CRM_REACTION_SECONDS)
-    return (*before, paused, *verification_step(promises))
+def pause_before(promises: Sequence[GuestPromise]) -> float:
+    """Return ``stable_for`` for the step before the verification, which would pass before HA has touched any guest."""
+    return _CRM_REACTION_SECONDS if promises else 0.0

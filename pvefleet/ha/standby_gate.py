@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
 from pvefleet.core.finding import Severity
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
@@ -27,7 +26,9 @@ def started_by_armed_ha(facts: ClusterFacts) -> set[int]:
     return {resource.vmid for resource in resources.values() if settings_of(resource).state == STARTED}
 
 
-def with_standby_gate(step: Step, observe: Callable[[Reads], ClusterFacts], accepted: Collection[str]) -> Step:
+def with_standby_gate(
+    step: ActionStep, observe: Callable[[Reads], ClusterFacts], accepted: Collection[str]
+) -> ActionStep:
     """Return *step* so that it is refused if it starts a guest that a standby has taken over since the plan."""
     if not step.id.startswith(("up/", "ha/arm")):
         return step
@@ -37,7 +38,7 @@ def with_standby_gate(step: Step, observe: Callable[[Reads], ClusterFacts], acce
         return step
     vmids = frozenset({target.vmid for target in step.targets} or started_by_armed_ha(facts))
     check = partial(standbys_allow_start, vmids=vmids, accepted=frozenset(accepted))
-    return replace(step, gate=(check, *step.gate), gate_reads=step.gate_reads | standby.READS)
+    return step.with_gate(check, reads=standby.READS)
 
 
 def standbys_allow_start(facts: ClusterFacts, *, vmids: frozenset[int], accepted: frozenset[str]) -> Verdict:

@@ -14,7 +14,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
 from pvefleet.diagnosis.boot_check import checks
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import OnResume, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
@@ -60,26 +60,24 @@ def has_no_known_boot_failure(facts: ClusterFacts, *, node: str, accepted: Seque
     return failed_permanently(why) if certain else unmet(why)
 
 
-def check_step(node: str, accepted: Sequence[str]) -> Step:
+def check_step(node: str, accepted: Sequence[str]) -> VerificationStep:
     """Return the step that checks the next boot after an upgrade, and journals the risks that it finds."""
     passes = partial(has_no_known_boot_failure, node=node, accepted=accepted)
-    return Step(
+    return VerificationStep(
         id=f"check-boot/{node}",
         title=f"check the next boot of {node}",
         reads=READS,
         gate=(passes,),
         gate_timeout=_GATE_TIMEOUT,
-        act=(),
         done=(passes,),
         timeout=_GATE_TIMEOUT,
-        trust_journal=True,
-        # The step is never skipped, but only a decision journals its reason.
-        skip_if=partial(_remaining_risks, node=node),
+        on_resume=OnResume.TRUST_JOURNAL,
+        note=partial(_remaining_risks, node=node),
     )
 
 
-def _remaining_risks(facts: ClusterFacts, *, node: str) -> Verdict:
-    return unmet("; ".join(f"note: {finding.message} ({finding.code})" for finding in findings(facts, (node,))))
+def _remaining_risks(facts: ClusterFacts, *, node: str) -> str:
+    return "; ".join(f"note: {finding.message} ({finding.code})" for finding in findings(facts, (node,)))
 
 
 def problems_after_upgrade(outcome: Outcome[Any], nodes: Collection[str]) -> Iterator[tuple[str, Finding]]:

@@ -16,14 +16,14 @@ The owner of ``noout`` is recorded in Ceph itself. A flag that someone else has 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 
 from pvefleet.cluster import ceph_faults, ceph_health
 from pvefleet.cluster.verdict import MET, Check, Verdict
 from pvefleet.core.finding import Finding
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP, NOOUT_KEY
 from pvefleet.findings.ceph import CEPH_NEEDS_NODE, REBOOT_CANNOT_FINISH, SINGLE_REPLICA_DURING_OUTAGE
@@ -135,53 +135,60 @@ def with_noout(steps: Iterable[Step], ceph: CephBefore | None, *, by: str) -> tu
     if ceph is None or ceph.noout:
         return tuple(steps)
     off = unset_noout_step(ceph.through)
-    return (replace(noout_step(ceph.through, by=by), restored_by=off.id, undo=None, temporary=False), *steps, off)
+    return (_noout_step(ceph.through[0], by, ceph_health.is_noout_set, Revert.in_lane(off)), *steps, off)
 
 
-def noout_step(through: Sequence[str], *, by: str) -> Step:
+def noout_step(through: Sequence[str], *, by: str) -> ActionStep:
     """Return the step that sets ``noout`` and records its owner in Ceph. The flag stays set until it is unset.
 
     Use this step alone for a change that ends with nodes powered off, such as ``cluster.shutdown``.
     """
-    return Step(
+    return _noout_step(through[0], by, ceph_health.is_noout_set, Revert.on_abort(unset_noout_step(through)))
+
+
+def _noout_step(node: str, by: str, done: Check, revert: Revert, *, hidden_if_done: bool = False) -> ActionStep:
+    return ActionStep(
         id="ceph/noout",
         title="set the Ceph noout flag to prevent rebalancing while OSDs are down",
         reads=RECOVERY_READS,
         gate=(ceph_health.is_ceph_responding,),
         act=(
-            Command(through[0], ("ceph", "config-key", "set", NOOUT_KEY, by), _SECONDS),
-            Command(through[0], ("ceph", "osd", "set", ceph_health.NOOUT), _SECONDS),
+            Command(node, ("ceph", "config-key", "set", NOOUT_KEY, by), _SECONDS),
+            Command(node, ("ceph", "osd", "set", ceph_health.NOOUT), _SECONDS),
         ),
-        done=(ceph_health.is_noout_set,),
+        done=(done,),
         timeout=_TIMEOUT,
-        undo=unset_noout_step(through),
-        temporary=True,
-        repeatable=True,
+        hidden_if_done=hidden_if_done,
+        revert=revert,
+        on_resume=OnResume.REPEAT,
     )
 
 
-def node_noout_step(node: str, other: str, *, by: str, accepted: Collection[str] = ()) -> Step:
+def node_noout_step(node: str, other: str, *, by: str, accepted: Collection[str] = ()) -> ActionStep:
     """Return the ``noout`` step for a single *node* that stays off. It is hidden if the node runs no Ceph service.
 
     Args:
         other: another node, through which the flag can be unset once *node* is down.
         accepted: the accepted risks, each as ``CODE:SUBJECT``.
     """
-    step = noout_step((node,), by=by)
+
     done = partial(_noout_set_if_needed, node=node, accepted=frozenset(accepted))
-    return replace(step, done=(done,), undo=unset_noout_step(tuple(dict.fromkeys((node, other)))), is_cleanup=True)
+    unset = unset_noout_step(tuple(dict.fromkeys((node, other))))
+    return _noout_step(node, by, done, Revert.on_abort(unset), hidden_if_done=True)
 
 
-def unset_noout_step(through: Sequence[str]) -> Step:
+def unset_noout_step(through: Sequence[str], *, when_healthy: bool = False, atomic: bool = False) -> ActionStep:
     """Return the step that unsets ``noout`` if pvefleet has set it. A flag that someone else has set stays.
 
     The gate only requires that Ceph responds, because Ceph must rebalance the data of a node that does not return.
+    After nodes were powered on again, *when_healthy* makes the step wait until Ceph is healthy.
     """
-    return Step(
+    return ActionStep(
         id="ceph/noout-off",
         title="unset the Ceph noout flag",
         reads=RECOVERY_READS,
-        gate=(ceph_health.is_ceph_responding,),
+        gate=(ceph_health.is_ceph_healthy if when_healthy else ceph_health.is_ceph_responding,),
+        gate_timeout=_OSD_UP_TIMEOUT if when_healthy else 0.0,
         parallel=True,
         act=tuple(
             Command(node, argv, _SECONDS)
@@ -190,17 +197,13 @@ def unset_noout_step(through: Sequence[str]) -> Step:
         ),
         done=(ceph_health.is_own_noout_cleared,),
         timeout=_TIMEOUT,
+        atomic=atomic,
     )
 
 
 def leftover_noout_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes through which to unset a ``noout`` that an earlier run, such as a shutdown, has left set."""
     return ceph_health.monitor_nodes(facts)[:2] if any(ceph_health.noout_findings(facts)) else ()
-
-
-def unset_noout_when_healthy(through: Sequence[str]) -> Step:
-    """Return the step that unsets ``noout`` after nodes were powered on again. It waits until Ceph is healthy."""
-    return replace(unset_noout_step(through), gate=(ceph_health.is_ceph_healthy,), gate_timeout=_OSD_UP_TIMEOUT)
 
 
 def node_stop_gates(node: str, *, accepted: Collection[str] = ()) -> tuple[Check, ...]:
@@ -225,25 +228,27 @@ def node_return_checks(ceph: CephBefore | None) -> tuple[Check, ...]:
     return (ceph_health.all_monitors_in_quorum, partial(ceph_health.are_osds_up, before=ceph.osds))
 
 
-def recovery_steps(ceph: CephBefore | None, node: str, boots: Mapping[str, str]) -> Iterator[Step]:
+def recovery_steps(
+    ceph: CephBefore | None, node: str, boots: Mapping[str, str], *, may_skip_nodes: bool
+) -> Iterator[Step]:
     """Yield the step that waits for Ceph to recover all data after the outage of *node*, before the next node's turn.
 
     Args:
         boots: the nodes in the order of their turns, each with its previous boot ID. The step counts as done once the
             next node has gone down.
+        may_skip_nodes: the next node may be skipped, so its boot ID cannot show that Ceph had recovered.
     """
     if ceph is None:
         return
     order = tuple(boots.items())
     following = next(iter(order[[name for name, _ in order].index(node) + 1 :]), None)
-    yield Step(
+    yield VerificationStep(
         id=f"ceph/{node}",
         title=f"wait for Ceph to recover after the reboot of {node}",
         reads=RECOVERY_READS,
-        gate=(),
-        act=(),
         done=(partial(ceph_has_recovered, following=following),),
         timeout=_RECOVERY_TIMEOUT,
+        on_resume=OnResume.TRUST_JOURNAL if may_skip_nodes else OnResume.REQUIRE,
     )
 
 

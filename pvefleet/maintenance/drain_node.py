@@ -17,9 +17,9 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.guests.steps.provider_gate import with_provider_gate
@@ -77,7 +77,7 @@ class Drain(Procedure[DrainPlan]):
 
     def _lanes(self, premise: DrainPlan) -> Iterator[Lane]:
         """Yield one lane for the HA steps, which ends when the HA guests have left, and one for each non-HA guest."""
-        node, through = premise.node, premise.through
+        node = premise.node
         media = node_steps.media_by_guest(premise.media)
         first = [
             node_steps.eject_step(guest_media, node) for vmid, guest_media in media.items() if vmid not in premise.going
@@ -85,11 +85,12 @@ class Drain(Procedure[DrainPlan]):
         first += [step for guest in premise.stops if guest.ha for step in stop_steps.stop_steps(guest, premise)]
         first += node_steps.suspend_steps(premise)
         if not premise.without_maintenance:
-            first.append(node_steps.maintenance_step(node, premise.pve_names[node], through))
-        wait = node_steps.wait_for_ha_step(premise)
-        if not premise.promises:
+            first.append(node_steps.maintenance_step(premise))
+        if premise.promises:
+            wait = node_steps.wait_for_ha_step(premise)
+        else:
             # No verification follows.
-            wait = replace(wait, reads=wait.reads | unplanned_guests.READS, done=(*wait.done, _is_empty(premise)))
+            wait = node_steps.wait_for_ha_step(premise, done=(_is_empty(premise),), reads=unplanned_guests.READS)
         yield Lane((*first, wait))
         for stopped in premise.stops:
             if stopped.ha is None:

@@ -5,13 +5,24 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Unpack
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import maintenance_mode
-from pvefleet.engine.steps import Lane, Step, Use
+from pvefleet.engine.lanes import Lane, Use, steps_of
+from pvefleet.engine.steps import (
+    ActionOptions,
+    ActionStep,
+    DecisionStep,
+    OnResume,
+    Revert,
+    Step,
+    StepWithGoal,
+    VerificationStep,
+)
 from pvefleet.engine.targets import Target
 from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -22,6 +33,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.steps import gates, guest_state
@@ -32,10 +44,9 @@ from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.maintenance import checks, rule_steps
 from pvefleet.maintenance.drain_plan import DrainPlan
 from pvefleet.maintenance.guest_verdicts import Medium
-from pvefleet.maintenance.stop_steps import stop_steps
-from pvefleet.migration import migrate_and_failback
 from pvefleet.migration.destination import Migration
 from pvefleet.migration.migrate_and_failback import Migrate
+from pvefleet.migration.steps import MoveOptions
 
 HA_READS = frozenset({HA})
 _FITS = frozenset({GUESTS, HA, ROOM, *REPLICA_READS})
@@ -46,9 +57,10 @@ _HA_TIMEOUT = 120.0
 _GATE_TIMEOUT = 900.0
 
 
-def maintenance_step(node: str, pve_name: str, through: str) -> Step:
-    """Return the step that enables maintenance mode, which lasts until it is explicitly disabled."""
-    return Step(
+def maintenance_step(premise: DrainPlan, *, ended_by: ActionStep | None = None) -> ActionStep:
+    """Return the step that enables maintenance mode until the later step *ended_by* or until ``node.undrain``."""
+    node, pve_name, through = premise.node, premise.pve_names[premise.node], premise.through
+    return ActionStep(
         id=f"maintenance/{node}",
         title=f"enable maintenance mode on {node}, so that HA migrates its guests away",
         reads=HA_READS,
@@ -63,8 +75,7 @@ def maintenance_step(node: str, pve_name: str, through: str) -> Step:
         done=(partial(checks.in_maintenance, node=node),),
         timeout=_HA_TIMEOUT,
         expects=expected_findings.maintenance(node, until=f"service/{node}"),
-        undo=end_maintenance_step(node, pve_name, through),
-        temporary=True,
+        revert=Revert.in_lane(ended_by) if ended_by else Revert.on_abort(end_maintenance_step(node, pve_name, through)),
     )
 
 
@@ -75,41 +86,56 @@ def no_stale_import_on_targets(facts: ClusterFacts, *, node: str) -> Verdict:
     return no_stale_import(facts, places=((target, vmid) for target in targets for vmid in leaving))
 
 
-def end_maintenance_step(node: str, pve_name: str, through: str) -> Step:
+def end_maintenance_step(
+    node: str,
+    pve_name: str,
+    through: str,
+    *,
+    title: str = "",
+    settled: tuple[Check, ...] = (),
+    timeout: float = _HA_TIMEOUT,
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
     """Return the step that disables maintenance mode. HA then brings back the guests that it has moved away."""
-    return Step(
+    return ActionStep(
         id=f"service/{node}",
-        title=f"disable maintenance mode on {node}, so that HA migrates its guests back",
+        title=title or f"disable maintenance mode on {node}, so that HA migrates its guests back",
         reads=HA_READS,
         gate=(crm_accepts_commands, partial(cluster_health.is_pmxcfs_writable, node=through)),
         act=(_order(through, "disable", pve_name),),
         consequences=maintenance_mode(node, enabled=False),
         done=(partial(checks.in_service, node=node),),
-        timeout=_HA_TIMEOUT,
+        settled=settled,
+        timeout=timeout,
         expects=expected_findings.maintenance(node),
+        **options,
     )
 
 
-def wait_for_ha_step(premise: DrainPlan) -> Step:
-    """Return the step that waits until HA has moved its own guests."""
-    return Step(
+def wait_for_ha_step(premise: DrainPlan, *, done: Sequence[Check] = (), reads: Reads = frozenset()) -> VerificationStep:
+    """Return the step that waits until HA has moved its own guests, and until the checks *done* pass."""
+    return VerificationStep(
         id=f"left/{premise.node}",
         title=f"wait until the HA guests have left {premise.node} and its watchdog is released",
-        reads=HA_READS | {GUEST_TASKS},
-        gate=(),
-        act=(),
-        done=(partial(checks.ha_guests_have_left, node=premise.node),),
+        reads=HA_READS | {GUEST_TASKS} | reads,
+        done=(partial(checks.ha_guests_have_left, node=premise.node), *done),
         timeout=premise.within,
         diagnosis=evacuation_diagnosis(premise.node),
         transfers=migrations_from(premise.node),
     )
 
 
-def suspend_steps(premise: DrainPlan) -> tuple[Step, ...]:
-    """Return the steps that suspend the HA rules that block the drain."""
+def suspend_steps(premise: DrainPlan, *, restored_in_lane: bool = False) -> tuple[ActionStep, ...]:
+    """Return the steps that suspend the HA rules that block the drain.
+
+    *restored_in_lane* means that :func:`restore_steps` follow in the same lane.
+    """
     node, pve_name = premise.node, premise.pve_names[premise.node]
     return tuple(
-        rule_steps.suspend_step(rule, node, pve_name, premise.through, premise.within) for rule in premise.suspended
+        rule_steps.suspend_step(
+            rule, node, pve_name, premise.through, premise.within, restored_in_lane=restored_in_lane
+        )
+        for rule in premise.suspended
     )
 
 
@@ -133,49 +159,57 @@ def migration_lane(migration: Migration, pve_names: Mapping[str, str], *, target
 
     With *target_returns*, the lane waits for another lane to disable maintenance mode on its target.
     """
-    lane = _lane(migration, pve_names, target_returns=target_returns)
-    *before, move = lane.steps
+    gate: tuple[Check, ...] = (
+        *_move_gate(migration, target_returns=target_returns),
+        partial(checks.is_in_planned_state, migration=migration),
+    )
     undo = migrate_back_step(migration, pve_names, allow_maintenance=True)
-    return replace(lane, steps=(*before, replace(if_in_planned_state(move, migration), undo=undo)))
+    procedure = Migrate(migration.target, str(migration.vmid))
+    options = _move_options(migration, gate, revert=Revert.on_undo(undo))
+    return procedure.guest_lane(migration, procedure.move_step(migration, pve_names[migration.target], options))
 
 
-def if_in_planned_state(step: Step, migration: Migration) -> Step:
-    """Return the migration *step* so that it does not move a guest that an operator has stopped or started."""
-    return replace(step, gate=(*step.gate, partial(checks.is_in_planned_state, migration=migration)))
-
-
-def migrate_back_step(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False) -> Step:
+def migrate_back_step(
+    migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False, gate: Sequence[Check] = ()
+) -> ActionStep:
     """Return the step that migrates a guest back. A replication job to its new node has been reversed by then.
 
     With *allow_maintenance*, the original node may still be in maintenance mode, because undoing a drain disables that
-    last.
+    last. *gate* adds checks.
     """
     home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
-    return replace(
-        _lane(home, pve_names, allow_maintenance=allow_maintenance).steps[-1],
-        id=f"home/{migration.vmid}",
-        independent=True,
-    )
+    gate = (*_move_gate(home, allow_maintenance=allow_maintenance), *gate)
+    options = _move_options(home, gate, id=f"home/{migration.vmid}", on_resume=OnResume.REPORT)
+    return Migrate(home.target, str(home.vmid)).move_step(home, pve_names[home.target], options)
 
 
-def _lane(
-    migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False, target_returns: bool = False
-) -> Lane:
-    """Return a guest's migration lane, with a final check that the guest still fits on its target."""
-    (lane,) = Migrate(migration.target, str(migration.vmid)).lanes(
-        migrate_and_failback.Premise(pve_names[migration.target], (migration,))
+def _move_gate(
+    migration: Migration, *, allow_maintenance: bool = False, target_returns: bool = False
+) -> tuple[Check, ...]:
+    """Return the checks that the target accepts guests, and that the guest still fits there."""
+    fits = partial(checks.still_fits, vmid=migration.vmid, node=migration.target, unverified=migration.unverified)
+    if allow_maintenance:
+        return (fits,)
+    return partial(checks.accepts_guests, node=migration.target, is_returning=target_returns), fits
+
+
+def _move_options(
+    migration: Migration,
+    gate: tuple[Check, ...],
+    *,
+    id: str = "",
+    on_resume: OnResume = OnResume.REQUIRE,
+    revert: Revert | None = None,
+) -> MoveOptions:
+    return MoveOptions(
+        id=id,
+        gate=gate,
+        gate_reads=_FITS,
+        gate_timeout=_GATE_TIMEOUT,
+        judge_result=partial(_arrived_or_rolled_back, migration=migration),
+        on_resume=on_resume,
+        revert=revert,
     )
-    *before, move = lane.steps
-    accepts = partial(checks.accepts_guests, node=migration.target, is_returning=target_returns)
-    gate = (
-        *(() if allow_maintenance else (accepts,)),
-        partial(checks.still_fits, vmid=migration.vmid, node=migration.target, unverified=migration.unverified),
-    )
-    settled = (partial(_arrived_or_rolled_back, checks=move.settled, migration=migration),)
-    move = replace(
-        move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, gate_timeout=_GATE_TIMEOUT, settled=settled
-    )
-    return replace(lane, steps=(*before, move))
 
 
 def _arrived_or_rolled_back(facts: ClusterFacts, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:
@@ -189,16 +223,15 @@ def _arrived_or_rolled_back(facts: ClusterFacts, *, checks: tuple[Check, ...], m
     return replace(verdict, undone=unchanged.met)
 
 
-def drain_steps(premise: DrainPlan, *, in_maintenance: bool) -> Iterator[Step]:
-    """Yield the steps that drain a node in sequence. *in_maintenance* means that it is already in maintenance mode."""
-    node, through = premise.node, premise.through
-    yield from (eject_step(media, node) for media in media_by_guest(premise.media).values())
-    yield from (step for guest in premise.stops for step in stop_steps(guest, premise))
-    yield from suspend_steps(premise)
-    if not (in_maintenance or premise.without_maintenance):
-        yield maintenance_step(node, premise.pve_names[node], through)
-    for migration in premise.migrations:
-        yield from migration_lane(migration, premise.pve_names).steps
+def eject_steps(premise: DrainPlan) -> list[ActionStep]:
+    """Return the steps that eject the local ISO images of all VMs."""
+    return [eject_step(media, premise.node) for media in media_by_guest(premise.media).values()]
+
+
+def migration_steps(premise: DrainPlan) -> list[StepWithGoal]:
+    """Return the steps that migrate the non-HA guests one after another."""
+    lanes = (migration_lane(migration, premise.pve_names) for migration in premise.migrations)
+    return [step for step in steps_of(lanes) if not isinstance(step, DecisionStep)]
 
 
 def media_by_guest(media: Iterable[Medium]) -> Mapping[int, tuple[Medium, ...]]:
@@ -209,10 +242,10 @@ def media_by_guest(media: Iterable[Medium]) -> Mapping[int, tuple[Medium, ...]]:
     return found
 
 
-def eject_step(media: Sequence[Medium], node: str) -> Step:
+def eject_step(media: Sequence[Medium], node: str) -> ActionStep:
     """Return the step that ejects *media* from the drives of one VM."""
     vmid = media[0].vmid
-    return Step(
+    return ActionStep(
         id=f"eject/{vmid}",
         title=f"eject the local ISO image {', '.join(medium.name for medium in media)} from VM {vmid}",
         reads=frozenset({GUEST_CONFIGS}),
@@ -261,9 +294,8 @@ def then_verify(
         # Each lane holds a use of its own. The last lane needs them all, so it cannot begin earlier.
         uses.append(Use(f"lane:{number}"))
         yield replace(lane, uses=(*lane.uses, uses[-1]))
-    verify = guest_state.verification_step(promises, id=f"verify/{node}")
-    if steps := (
-        *before,
-        *(replace(step, reads=step.reads | {GUEST_MARKS}, done=(*give_up, *step.done)) for step in verify),
-    ):
+    verify = guest_state.verification_step(
+        promises, id=f"verify/{node}", reads=frozenset({GUEST_MARKS}), give_up=give_up
+    )
+    if steps := (*before, *verify):
         yield Lane(steps, tuple(uses))

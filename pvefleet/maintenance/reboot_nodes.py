@@ -23,11 +23,12 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step, StepWithGoal
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS, migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
@@ -213,32 +214,36 @@ class Reboot(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane, so that a node's turn begins only after the previous node has its guests back."""
-        first = [update_packages.apt_update_step(_update_counts(premise))] if self.update else []
+        first: list[Step] = [update_packages.apt_update_step(_update_counts(premise))] if self.update else []
         steps: list[Step] = []
         for turn in premise.turns:
-            node, turn_steps = turn.emptied.node, self._turn(turn, premise)
+            node, turn_steps = turn.emptied.node, list(self._turn(turn, premise))
             if self.update and self.if_needed:
-                first.append(update_need.decision_step(node, turn.lists, reboots=True, blocked=turn.blocked))
-                turn_steps = update_need.only_if_needed(turn_steps, node)
+                first.append(
+                    update_need.decision_step(node, turn.lists, turn_steps, reboots=True, blocked=turn.blocked)
+                )
             steps += turn_steps
         yield Lane((*first, *ceph_steps.with_noout(steps, premise.ceph, by=f"{self.name} {','.join(self.nodes)}")))
 
     def _turn(self, turn: Turn, premise: Premise) -> Iterator[Step]:
         """Yield the steps for one node. The steps before the reboot are not repeated after it."""
-        yield from self._drain_steps(turn)
+        end_maintenance = _end_maintenance_step(turn)
+        yield from self._drain_steps(turn, end_maintenance)
         if self.update:
             node = turn.emptied.node
             is_empty = (partial(checks.ha_guests_have_left, node=node), _is_empty(turn, premise))
-            steps = update_packages.upgrade_steps(node, turn.lists, turn.emptied.within, gate=is_empty)
-            yield from (_before_reboot(step, turn) for step in steps)
+            yield _before_reboot(update_packages.lists_step(node, turn.lists), turn)
+            yield _before_reboot(
+                update_packages.upgrade_step(node, turn.lists, turn.emptied.within, gate=is_empty), turn
+            )
             if premise.checks_boot:
                 yield boot_gate.check_step(node, self.accepted)
         yield self._reboot(turn, premise)
+        if end_maintenance:
+            yield end_maintenance
         yield from self._return_steps(turn)
         boots = {other.emptied.node: other.boot for other in premise.turns}
-        # The next node may be skipped, so its boot ID cannot show that Ceph had recovered.
-        recovery = ceph_steps.recovery_steps(premise.ceph, turn.emptied.node, boots)
-        yield from (replace(step, trust_journal=self.if_needed) for step in recovery)
+        yield from ceph_steps.recovery_steps(premise.ceph, turn.emptied.node, boots, may_skip_nodes=self.if_needed)
         holds_noout = premise.ceph is not None and not premise.ceph.noout
         promises = _promises_after(turn, premise)
         yield from guest_state.verification_step(promises, id=f"verify/{turn.emptied.node}", open_run=holds_noout)
@@ -258,48 +263,41 @@ class Reboot(Procedure[Premise]):
         machine = next((member.machine.value for member in facts.responding_nodes if member.name == node), None)
         return next_boot.runs_on_or_through(facts, node) or (machine is not None and machine.hostname == self.here)
 
-    def _drain_steps(self, turn: Turn) -> Iterator[Step]:
+    def _drain_steps(self, turn: Turn, end_maintenance: ActionStep | None) -> Iterator[Step]:
         """Yield the steps that empty a node. Capacity is checked before the first, and before HA moves its guests."""
         planned = turn.emptied
         capacity = partial(can_be_drained, planned=planned, options=self.drain_options, accepted=self.accepted)
-        for number, step in enumerate(node_steps.drain_steps(planned, in_maintenance=turn.rests)):
-            maintenance = step.id == f"maintenance/{planned.node}"
-            if maintenance:
-                adapted = replace(step, restored_by=_end_maintenance_step(turn).id, undo=None, temporary=False)
-            elif step.id.startswith("suspend/") and step.undo:
-                adapted = replace(step, restored_by=step.undo.id, undo=None, temporary=False)
+        # run.clean leaves the guests where they are.
+        stops = [
+            step for guest in planned.stops for step in stop_steps.stop_steps(guest, planned, start_on_abort=False)
+        ]
+        steps = [_before_reboot(step, turn) for step in (*node_steps.eject_steps(planned), *stops)]
+        steps += node_steps.suspend_steps(planned, restored_in_lane=True)
+        maintenance = node_steps.maintenance_step(planned, ended_by=end_maintenance) if end_maintenance else None
+        if maintenance:
+            steps.append(maintenance)
+        steps += [_before_reboot(step, turn) for step in node_steps.migration_steps(planned)]
+        for step in steps:
+            if step is steps[0] or step is maintenance:
+                yield step.with_gate(capacity, reads=READS, timeout=_CAPACITY_TIMEOUT)
             else:
-                # run.clean leaves guests where they are, but never leaves an HA resource ignored.
-                adapted = replace(_before_reboot(step, turn), temporary=step.id.startswith("ignore/"))
-            if maintenance or number == 0:
-                adapted = replace(
-                    adapted,
-                    gate=(*step.gate, capacity),
-                    gate_reads=step.gate_reads | READS,
-                    gate_timeout=max(step.gate_timeout, _CAPACITY_TIMEOUT),
-                )
-            yield adapted
+                yield step
 
     def _return_steps(self, turn: Turn) -> Iterator[Step]:
         drain = turn.emptied
-        if not (turn.rests or drain.without_maintenance):
-            # HA brings its guests back by itself, and the next node must wait for that.
-            yield replace(
-                _end_maintenance_step(turn),
-                settled=(disarm_steps.no_resource_in_transition,),
-                timeout=drain.within,
-                transfers=ALL_MIGRATIONS,
-                stable_for=_HA_ROUND,
-            )
+
         yield from (stop_steps.start_step(guest, drain.node, drain.through) for guest in drain.stops)
         for migration in drain.migrations:
-            back = node_steps.migrate_back_step(migration, drain.pve_names, allow_maintenance=turn.rests)
-            yield node_steps.if_in_planned_state(back, migration)
+            # The step does not move a guest that an operator has stopped or started.
+            as_planned = partial(checks.is_in_planned_state, migration=migration)
+            yield node_steps.migrate_back_step(
+                migration, drain.pve_names, allow_maintenance=turn.rests, gate=(as_planned,)
+            )
         yield from node_steps.restore_steps(drain)
 
-    def _reboot(self, turn: Turn, premise: Premise) -> Step:
+    def _reboot(self, turn: Turn, premise: Premise) -> ActionStep:
         node = turn.emptied.node
-        return Step(
+        return ActionStep(
             id=f"reboot/{node}",
             title=f"reboot {node} and wait for it to rejoin the cluster",
             reads=frozenset({HA, GUESTS, GUEST_MARKS}) | (ceph_steps.RECOVERY_READS if premise.ceph else frozenset()),
@@ -387,11 +385,23 @@ def _update_counts(premise: Premise) -> dict[str, int]:
     return {turn.emptied.node: turn.lists for turn in premise.turns}
 
 
-def _end_maintenance_step(turn: Turn) -> Step:
+def _end_maintenance_step(turn: Turn) -> ActionStep | None:
+    """Return the step that ends the maintenance mode of the turn, or None if the turn does not enable that mode."""
     drain = turn.emptied
-    step = node_steps.end_maintenance_step(drain.node, drain.pve_names[drain.node], drain.through)
+    if turn.rests or drain.without_maintenance:
+        return None
     staying = f", except {listed(drain.without_failback)} (failback is disabled)" if drain.without_failback else ""
-    return replace(step, title=step.title + staying)
+    return node_steps.end_maintenance_step(
+        drain.node,
+        drain.pve_names[drain.node],
+        drain.through,
+        title=f"disable maintenance mode on {drain.node}, so that HA migrates its guests back{staying}",
+        # HA brings its guests back by itself, and the next node must wait for that.
+        settled=(disarm_steps.no_resource_in_transition,),
+        timeout=drain.within,
+        transfers=ALL_MIGRATIONS,
+        stable_for=_HA_ROUND,
+    )
 
 
 def _promises_after(turn: Turn, premise: Premise) -> tuple[GuestPromise, ...]:
@@ -406,10 +416,9 @@ def _promises_after(turn: Turn, premise: Premise) -> tuple[GuestPromise, ...]:
     return tuple(promises.values())
 
 
-def _before_reboot(step: Step, turn: Turn) -> Step:
+def _before_reboot(step: StepWithGoal, turn: Turn) -> StepWithGoal:
     """Return *step* so that a resumed run does not repeat it after the reboot."""
-    done = partial(node_outage.passes_or_rebooted, checks=step.done, node=turn.emptied.node, since=turn.boot)
-    return replace(step, done=(done,))
+    return step.wrap_done(partial(node_outage.passes_or_rebooted, node=turn.emptied.node, since=turn.boot))
 
 
 def _with_lists(facts: ClusterFacts, turn: Turn) -> Turn:

@@ -6,6 +6,7 @@ the CRM moves the one whose ID sorts first, which need not be the one that was d
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -18,7 +19,7 @@ from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
-from pvefleet.engine.steps import Remedy, Step
+from pvefleet.engine.steps import ActionStep, OnResume, Remedy, Revert, VerificationStep
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS
@@ -38,29 +39,48 @@ RETURN_TIMEOUT = 1800.0
 """The default for the seconds in which HA brings the guests of a rule back."""
 
 
-def suspend_step(rule: SuspendedRule, node: str, pve_name: str, through: str, return_timeout: float) -> Step:
+def suspend_step(
+    rule: SuspendedRule,
+    node: str,
+    pve_name: str,
+    through: str,
+    return_timeout: float,
+    *,
+    restored_in_lane: bool = False,
+) -> ActionStep:
     """Return the step that suspends *rule* for the drain of *node*. ``run.undo`` and ``run.clean`` restore the rule."""
     restore, _ = restore_steps(rule, node, pve_name, through, return_timeout)
     option = "--restricted=0" if rule.is_group else "--disable=1"
-    suspend = Step(
+    gate: tuple[Check, ...] = (
+        partial(cluster_health.is_pmxcfs_writable, node=through),
+        partial(_is_unchanged, rule=rule),
+    )
+    command = _set(rule, through, option, _comment_option(rule, rule.marked_comment(pve_name)))
+    return ActionStep(
         id=f"suspend/{node}/{rule.name}",
         title=f"suspend {rule.label}, which keeps guests from leaving {node}",
         reads=frozenset({HA}),
-        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), partial(_is_unchanged, rule=rule)),
-        act=(_set(rule, through, option, _comment_option(rule, rule.marked_comment(pve_name))),),
+        gate=gate,
+        act=(command,),
         consequences=Consequences(changes_ha=partial(_with_rule, rule=rule, suspended=True)),
         done=(partial(_has_been_suspended, rule=rule),),
         timeout=_STEP_TIMEOUT,
         expects=(Expected((RULE_SUSPENDED,), rule.name, restore.id),),
-        undo=restore,
-        temporary=True,
+        revert=Revert.in_lane(restore) if restored_in_lane else Revert.on_abort(restore),
+        remedy=_retry_with_resources(rule, gate, command),
     )
-    return _with_retry(suspend, rule)
 
 
 def restore_steps(
-    rule: SuspendedRule, node: str, pve_name: str, through: str, return_timeout: float = RETURN_TIMEOUT
-) -> tuple[Step, Step]:
+    rule: SuspendedRule,
+    node: str,
+    pve_name: str,
+    through: str,
+    return_timeout: float = RETURN_TIMEOUT,
+    *,
+    first_gate: Sequence[Check] = (),
+    atomic: bool = False,
+) -> tuple[ActionStep, VerificationStep]:
     """Return the step that restores *rule* and its comment, and the step that waits until HA has applied it.
 
     The restored rule moves guests if the drained ones did not fail back.
@@ -69,47 +89,54 @@ def restore_steps(
     deleted = [*(() if options else ("disable",)), *(() if rule.comment else ("comment",))]
     options += [_comment_option(rule, rule.comment)] if rule.comment else []
     options += ["--delete", ",".join(deleted)] if deleted else []
-    restore = Step(
+    gate: tuple[Check, ...] = (
+        partial(cluster_health.is_pmxcfs_writable, node=through),
+        partial(_is_safe_to_restore, rule=rule),
+    )
+    command = _set(rule, through, *options)
+    restore = ActionStep(
         id=f"restore/{node}/{rule.name}",
         title=f"restore {rule.label}",
         reads=frozenset({HA}),
         gate_reads=_PLACEMENT_READS,
-        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), partial(_is_safe_to_restore, rule=rule)),
+        gate=(*first_gate, *gate),
         gate_timeout=return_timeout,
         gate_transfers=ALL_MIGRATIONS,
-        act=(_set(rule, through, *options),),
+        act=(command,),
         consequences=Consequences(changes_ha=partial(_with_rule, rule=rule, suspended=False)),
         done=(partial(_has_been_restored, rule=rule, pve_name=pve_name),),
         timeout=_STEP_TIMEOUT,
+        atomic=atomic,
+        remedy=_retry_with_resources(rule, gate, command),
     )
-    wait = Step(
+    wait = VerificationStep(
         id=f"placed/{node}/{rule.name}",
         title=f"wait until HA has applied {rule.label}",
         reads=_PLACEMENT_READS,
-        gate=(),
-        act=(),
         done=(partial(_guests_are_placed, rule=rule),),
         timeout=return_timeout,
         transfers=ALL_MIGRATIONS,
-        trust_journal=True,
+        on_resume=OnResume.TRUST_JOURNAL,
     )
-    return _with_retry(restore, rule), wait
+    return restore, wait
 
 
 def _with_rule(_facts: ClusterFacts, ha: HaModel, *, rule: SuspendedRule, suspended: bool) -> HaModel:
     return with_suspended(ha, (rule,), suspended=suspended)
 
 
-def _with_retry(step: Step, rule: SuspendedRule) -> Step:
-    """Return *step* with a second attempt for the releases that reject a change without the rule's resources.
+def _retry_with_resources(rule: SuspendedRule, gate: tuple[Check, ...], command: Command) -> Remedy | None:
+    """Return a second attempt at *command*, for the releases that reject a change without the rule's resources.
 
     The first attempt omits the resources, because the operator may change them while the rule is suspended.
     """
     if rule.is_group or not rule.resources_option:
-        return step
-    commands = tuple(replace(command, argv=(*command.argv, *rule.resources_option)) for command in step.act)
-    gate: tuple[Check, ...] = (*step.gate, partial(_has_planned_resources, rule=rule))
-    return replace(step, remedy=Remedy(f"repeat the change of {rule.label} with its resources", gate, commands))
+        return None
+    return Remedy(
+        f"repeat the change of {rule.label} with its resources",
+        gate=(*gate, partial(_has_planned_resources, rule=rule)),
+        act=(replace(command, argv=(*command.argv, *rule.resources_option)),),
+    )
 
 
 def _has_planned_resources(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:

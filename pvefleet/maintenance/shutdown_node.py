@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
@@ -14,10 +14,11 @@ from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
@@ -90,13 +91,14 @@ class Shutdown(Procedure[DrainPlan]):
         """Yield one lane, which powers the node off once all guests have left."""
         by = f"{self.name} {self.node}"
         noout = ceph_steps.node_noout_step(self.node, premise.through, by=by, accepted=self.accepted)
-        stops = {f"stop/{guest.vmid}" for guest in premise.stops}
-        emptying = (
-            replace(step, done=(partial(_holds_or_off, checks=step.done, node=self.node),))
-            if step.id in stops
-            else step
-            for step in node_steps.drain_steps(premise, in_maintenance=False)
-        )
+        emptying: list[Step] = [*node_steps.eject_steps(premise)]
+        for guest in premise.stops:
+            *before, stop = stop_steps.stop_steps(guest, premise)
+            emptying += [*before, stop.wrap_done(partial(_holds_or_off, node=self.node))]
+        emptying += node_steps.suspend_steps(premise)
+        if not premise.without_maintenance:
+            emptying.append(node_steps.maintenance_step(premise))
+        emptying += node_steps.migration_steps(premise)
         running = [promise for promise in premise.promises if promise.running]
         verify = guest_state.verification_step(running, id=f"verify/{self.node}")
         yield Lane((*emptying, noout, self._off(premise), *verify))
@@ -107,8 +109,8 @@ class Shutdown(Procedure[DrainPlan]):
             (premise,), until="node.undrain", stalled=stalled_guests(facts, (premise,), powers_off=True)
         )
 
-    def _off(self, premise: DrainPlan) -> Step:
-        return Step(
+    def _off(self, premise: DrainPlan) -> ActionStep:
+        return ActionStep(
             id=f"off/{self.node}",
             title=f"shut down {self.node}",
             reads=frozenset({HA, GUESTS, GUEST_MARKS}),

@@ -17,7 +17,7 @@ from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import duration
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
@@ -36,82 +36,91 @@ _HA_GATE_TIMEOUT = 120.0
 _RETURN_TO_HA = f'ha-manager set "$1" --state {STARTED} >/dev/null 2>&1; exit "$said"'
 
 
-def stop_steps(guest: StoppedGuest, drain: DrainPlan) -> tuple[Step, ...]:
-    """Return the steps that shut a guest down. An HA guest ends in the requested state ``stopped``."""
-    node, through = drain.node, drain.through
-    timeout = drain.shutdown_timeouts.get(str(guest.vmid), DEFAULT_SHUTDOWN_TIMEOUT)
-    place = PlacedGuest(guest.vmid, guest.type, node)
-    start = start_step(guest, node, through)
-    shutdown = start_stop.stop_step(
-        {place: timeout},
-        id=f"stop/{guest.vmid}",
-        title=f"shut down {place.label} gracefully (timeout {duration(timeout)})",
-        reads=guest_lanes.READS,
-        queue_length=len(drain.stops),
-    )
+def stop_steps(guest: StoppedGuest, drain: DrainPlan, *, start_on_abort: bool = True) -> tuple[ActionStep, ...]:
+    """Return the steps that shut a guest down. An HA guest ends in the requested state ``stopped``.
+
+    ``run.undo`` starts the guest again, and with *start_on_abort* so does ``run.clean``.
+    """
+    start = start_step(guest, drain.node, drain.through)
+    revert = Revert.on_abort(start) if start_on_abort else Revert.on_undo(start)
     if guest.ha is None:
-        return (replace(shutdown, undo=start, temporary=True),)
-    *before, stop = _ha_stop_steps(guest, place, shutdown, through)
-    return (*before, replace(stop, undo=start, temporary=True))
+        return (_shutdown_step(guest, drain, id=f"stop/{guest.vmid}", revert=revert),)
+    return tuple(_ha_stop_steps(guest, drain, revert))
 
 
-def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, through: str) -> Iterator[Step]:
-    sid, vmid, node = _sid(guest), guest.vmid, place.node
+def _shutdown_step(guest: StoppedGuest, drain: DrainPlan, *, id: str, revert: Revert) -> ActionStep:
+    """Return the native shutdown. HA must ignore an HA guest, and manages it again if the shutdown fails."""
+    timeout = drain.shutdown_timeouts.get(str(guest.vmid), DEFAULT_SHUTDOWN_TIMEOUT)
+    place, is_ha = PlacedGuest(guest.vmid, guest.type, drain.node), guest.ha is not None
+    return start_stop.stop_step(
+        {place: timeout},
+        id=id,
+        title=f"shut down {place.label} gracefully (timeout {duration(timeout)})",
+        reads=guest_lanes.READS | resource_steps.READS if is_ha else guest_lanes.READS,
+        gate=(partial(is_ignored_by_ha, sid=_sid(guest)),) if is_ha else (),
+        gate_timeout=_HA_GATE_TIMEOUT if is_ha else 0.0,
+        queue_length=len(drain.stops),
+        revocable=is_ha,
+        on_failure=("/bin/sh", "-c", _RETURN_TO_HA, "pvefleet-manage", _sid(guest)) if is_ha else (),
+        revert=revert,
+    )
 
-    def unless_stopped_or_left(checks: tuple[Check, ...]) -> tuple[Check, ...]:
-        return (partial(_holds_or_stopped, checks=checks, sid=sid, node=node, vmid=vmid),)
 
-    restore = replace(
-        _set_state(guest, STARTED, through, f"manage/{vmid}", f"return {sid} to HA management"),
+def _ha_stop_steps(guest: StoppedGuest, drain: DrainPlan, revert: Revert) -> Iterator[ActionStep]:
+    """Yield the steps that set the resource to ``ignored``, shut the guest down, and set the resource to ``stopped``.
+
+    No undo sets ``stopped`` for a running guest, because HA would then force it off.
+    """
+    sid, vmid, node, through = _sid(guest), guest.vmid, drain.node, drain.through
+    or_stopped = partial(_holds_or_stopped, sid=sid, node=node, vmid=vmid)
+    or_left = partial(passes_or_guest_left, node=node, vmid=vmid)
+    manage = resource_steps.change_resources_step(
+        _state_change(guest, STARTED),
+        through=through,
+        id=f"manage/{vmid}",
+        title=f"return {sid} to HA management",
         done=(partial(_is_not_ignored, sid=sid),),
     )
-    title = f"set the HA state of {sid} to ignored, so that HA cannot force-stop it"
-    ignore = _set_state(guest, IGNORED, through, f"ignore/{vmid}", title)
-    yield replace(
-        ignore,
-        gate=(*ignore.gate, partial(crm_commands.resource_accepts_commands, sid=sid)),
+    ignored, stopped = _state_change(guest, IGNORED), _state_change(guest, STOPPED)
+    yield resource_steps.change_resources_step(
+        ignored,
+        through=through,
+        id=f"ignore/{vmid}",
+        title=f"set the HA state of {sid} to ignored, so that HA cannot force-stop it",
+        gate=(partial(crm_commands.resource_accepts_commands, sid=sid),),
         gate_timeout=_HA_GATE_TIMEOUT,
-        done=unless_stopped_or_left(ignore.done),
-        settled=unless_stopped_or_left(ignore.settled),
-        undo=restore,
-        temporary=True,
+        done=(partial(or_stopped, checks=resource_steps.settings_checks(ignored)),),
+        settled=(partial(or_stopped, checks=resource_steps.state_checks(ignored)),),
+        revert=Revert.on_abort(manage),
     )
-    (command,) = shutdown.act
-    on_failure = ("/bin/sh", "-c", _RETURN_TO_HA, "pvefleet-manage", sid)
-    yield replace(
-        shutdown,
-        id=f"shutdown/{vmid}",
-        reads=shutdown.reads | resource_steps.READS,
-        gate=(*shutdown.gate, partial(is_ignored_by_ha, sid=sid)),
-        gate_timeout=_HA_GATE_TIMEOUT,
-        act=(place.queue(command.argv, max_parallel=start_stop.MAX_PARALLEL, on_failure=on_failure, note=""),),
-        done=unless_stopped_or_left(shutdown.done),
-        undo=restore,
-    )
-    stop = _set_state(guest, STOPPED, through, f"stop/{vmid}", f"set the HA state of {sid} to stopped")
-    yield replace(
-        stop,
+    yield _shutdown_step(guest, drain, id=f"shutdown/{vmid}", revert=Revert.on_undo(manage)).wrap_done(or_stopped)
+    yield resource_steps.change_resources_step(
+        stopped,
+        through=through,
+        id=f"stop/{vmid}",
+        title=f"set the HA state of {sid} to stopped",
         gate_reads=frozenset({GUESTS}),
-        gate=(*stop.gate, partial(gates.still_owns, node=node, vmids=(vmid,)), *shutdown.done),
-        done=(
-            partial(_is_not_ignored, sid=sid),
-            partial(passes_or_guest_left, checks=stop.done, node=node, vmid=vmid),
-        ),
-        settled=(partial(passes_or_guest_left, checks=stop.settled, node=node, vmid=vmid),),
+        gate=(partial(gates.still_owns, node=node, vmids=(vmid,)), partial(gates.does_not_run, node=node, vmid=vmid)),
+        done=(partial(_is_not_ignored, sid=sid), partial(or_left, checks=resource_steps.settings_checks(stopped))),
+        settled=(partial(or_left, checks=resource_steps.state_checks(stopped)),),
+        revert=revert,
     )
 
 
-def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
+def start_step(guest: StoppedGuest, node: str, through: str) -> ActionStep:
     """Return the step that starts a guest again after a drain has shut it down."""
     if guest.ha is not None:
-        title = f"start {_sid(guest)} {guest.name}".rstrip() + " again"
-        step = _set_state(guest, STARTED, through, f"start/{guest.vmid}", title)
-        gate: tuple[Check, ...] = (
-            *step.gate,
-            partial(_runs_only_on_its_owner, guest=guest),
-            partial(no_import_where_ha_starts, vmids=(guest.vmid,)),
+        return resource_steps.change_resources_step(
+            _state_change(guest, STARTED),
+            through=through,
+            id=f"start/{guest.vmid}",
+            title=f"start {_sid(guest)} {guest.name}".rstrip() + " again",
+            gate_reads=frozenset({GUESTS}),
+            gate=(
+                partial(_runs_only_on_its_owner, guest=guest),
+                partial(no_import_where_ha_starts, vmids=(guest.vmid,)),
+            ),
         )
-        return replace(step, gate=gate, gate_reads=step.gate_reads | {GUESTS})
     place = PlacedGuest(guest.vmid, guest.type, node)
     return start_stop.start_step(
         (start_stop.start_after_backup(place),),
@@ -185,9 +194,6 @@ def _sid(guest: StoppedGuest) -> str:
     return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
 
 
-def _set_state(guest: StoppedGuest, state: str, through: str, id: str, title: str) -> Step:
+def _state_change(guest: StoppedGuest, state: str) -> tuple[ResourceChange]:
     assert guest.ha is not None
-    change = ResourceChange(_sid(guest), _sid(guest), guest.ha, replace(guest.ha, state=state))
-    step = resource_steps.change_resources_step((change,), through=through, id=id, title=title)
-    # The generic undo would set the state to "stopped", and HA would then force a running VM.
-    return replace(step, undo=None)
+    return (ResourceChange(_sid(guest), _sid(guest), guest.ha, replace(guest.ha, state=state)),)

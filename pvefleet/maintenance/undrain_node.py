@@ -13,14 +13,15 @@ from typing import ClassVar
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.cluster.runs.report import Details, GuestMove
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, is_blocked
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
 from pvefleet.core.advice import NextStep, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import Step, VerificationStep, blocked_step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.section import Section
@@ -188,8 +189,10 @@ class Undrain(Procedure[UndrainPlan]):
         serves = partial(_has_left_maintenance, node=self.node)
         restores: list[Step] = []
         for rule in premise.suspended:
-            restore, wait = rule_steps.restore_steps(rule, self.node, premise.pve_names[self.node], premise.through)
-            restores += [replace(restore, gate=(serves, *restore.gate), atomic=True), wait]
+            pve_name = premise.pve_names[self.node]
+            restores += rule_steps.restore_steps(
+                rule, self.node, pve_name, premise.through, first_gate=(serves,), atomic=True
+            )
         yield from node_steps.then_verify(
             self._lanes(premise),
             premise.promises,
@@ -229,7 +232,7 @@ class Undrain(Procedure[UndrainPlan]):
         for vmid, why in premise.blocked:
             yield Lane((_blocked_step(vmid, node, why),))
         if premise.noout:
-            yield Lane((ceph_steps.unset_noout_when_healthy(premise.noout),))
+            yield Lane((ceph_steps.unset_noout_step(premise.noout, when_healthy=True),))
 
     def _outlook(self, facts: ClusterFacts) -> _Outlook:
         view = build_ha_model(facts)
@@ -311,14 +314,7 @@ def _can_still_return(facts: ClusterFacts, *, node: str, promises: tuple[GuestPr
     return verdict if verdict.met else failed_permanently(verdict.why)
 
 
-def _blocked_step(vmid: int, node: str, why: str) -> Step:
+def _blocked_step(vmid: int, node: str, why: str) -> VerificationStep:
     """Return a step that fails unless the guest has returned by other means, so that the run does not count as done."""
-    return Step(
-        id=f"return/{vmid}",
-        title=f"migrate guest {vmid} back to {node}",
-        gate=(partial(is_blocked, reason=why),),
-        act=(),
-        done=(partial(gates.still_owns, node=node, vmids=(vmid,)),),
-        timeout=0.0,
-        atomic=True,
-    )
+    is_back = partial(gates.still_owns, node=node, vmids=(vmid,))
+    return blocked_step(f"return/{vmid}", f"migrate guest {vmid} back to {node}", why, unless=is_back)

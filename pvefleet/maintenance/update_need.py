@@ -12,16 +12,17 @@ from parsers.apt_get_s import PackageChange, Upgrade
 from pvefleet.cluster.membership import is_standalone_host
 from pvefleet.cluster.runs.package_report import NodePackages
 from pvefleet.cluster.runs.report import SKIPPED, Details
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import DecisionStep, Step
 from pvefleet.facts.boot.next_boot import NEXT_BOOT, NextBoot
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.host.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE
+from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import REBOOT_NOT_NEEDED
 from pvefleet.maintenance import update_packages
 
@@ -85,8 +86,17 @@ def _can_upgrade_in_place(facts: ClusterFacts, node: str) -> bool:
     )
 
 
-def decision_step(node: str, since: int, *, reboots: bool, blocked: bool = False) -> Step:
-    """Return the step that decides, from the new package lists, whether *node* is skipped.
+def decision_step(
+    node: str,
+    since: int,
+    steps: Iterable[Step],
+    *,
+    reboots: bool,
+    blocked: bool = False,
+    gate: Sequence[Check] = (),
+    gate_reads: Reads = frozenset(),
+) -> DecisionStep:
+    """Return the step that decides, from the new package lists, whether the *steps* of *node* are skipped.
 
     Args:
         since: how many times pvefleet had run ``apt-get update`` on the node before this run.
@@ -95,23 +105,16 @@ def decision_step(node: str, since: int, *, reboots: bool, blocked: bool = False
     """
     known = partial(_need_is_known, node=node, number=since + 1, reboots=reboots)
     skip = partial(_has_nothing_to_do, node=node, reboots=reboots)
-    return Step(
+    return DecisionStep(
         id=f"needed/{node}",
         title=f"include {node} only if it needs an upgrade{' or a reboot' if reboots else ''}",
         reads=frozenset({PACKAGES, UPGRADE, NEXT_BOOT}),
-        gate=(known, *((partial(_needs_no_drain, node=node),) if blocked else ())),
+        gate=(known, *((partial(_needs_no_drain, node=node),) if blocked else ()), *gate),
+        gate_reads=gate_reads,
         gate_timeout=_DECISION_TIMEOUT,
-        act=(),
-        done=(known,),
-        timeout=_DECISION_TIMEOUT,
-        trust_journal=True,
         skip_if=skip,
+        skips=tuple(step.id for step in steps),
     )
-
-
-def only_if_needed(steps: Iterable[Step], node: str) -> Iterator[Step]:
-    """Yield *steps* so that they are skipped if :func:`decision_step` has skipped *node*."""
-    return (replace(step, skipped_with=f"needed/{node}") for step in steps)
 
 
 def _need_is_known(facts: ClusterFacts, *, node: str, number: int, reboots: bool) -> Verdict:

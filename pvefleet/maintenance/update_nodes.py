@@ -25,12 +25,14 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync import restart_corosync
+from pvefleet.engine import expected_findings
 from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import OnResume, Step, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.host.packages import SERVICES
@@ -145,18 +147,22 @@ class Update(Procedure[UpdatePremise]):
         return tuple(lines)
 
     def lanes(self, premise: UpdatePremise) -> Iterator[Lane]:
-        steps = [update_packages.apt_update_step({turn.node: turn.lists for turn in premise.turns})]
+        lists = update_packages.apt_update_step({turn.node: turn.lists for turn in premise.turns})
+        decisions, steps = list[Step](), list[Step]()
         for turn in premise.turns:
+            turn_steps = list(self._turn(turn, premise))
             # The new lists may bring a corosync upgrade. Stop for that before the first node is upgraded.
-            decision = update_need.decision_step(turn.node, turn.lists, reboots=False)
-            steps.append(
-                replace(
-                    decision, gate=(*decision.gate, self._corosync_gate(turn)), gate_reads=frozenset({HA, COROSYNC})
-                )
+            decision = update_need.decision_step(
+                turn.node,
+                turn.lists,
+                turn_steps,
+                reboots=False,
+                gate=(self._corosync_gate(turn),),
+                gate_reads=frozenset({HA, COROSYNC}),
             )
-        for turn in premise.turns:
-            steps += update_need.only_if_needed(self._turn(turn, premise), turn.node)
-        yield Lane(tuple(steps))
+            decisions.append(decision)
+            steps += turn_steps
+        yield Lane((lists, *decisions, *steps))
 
     @property
     def _drain_fix(self) -> NextStep:
@@ -183,37 +189,36 @@ class Update(Procedure[UpdatePremise]):
             self._corosync_gate(turn),
             partial(_corosync_would_restart, node=node),
         )
-        lists, upgrade = update_packages.upgrade_steps(node, turn.lists, _GATE_TIMEOUT, gate=gate)
-        yield lists
+        yield update_packages.lists_step(node, turn.lists)
         loses_quorum = any(risk.startswith(f"{RESTART_LOSES_QUORUM}:") for risk in self.accepted)
         expects = (
-            *upgrade.expects,
             Expected((UNREACHABLE_BUT_MEMBER,), node),
             Expected((NO_CRM_MASTER, *((QUORUM_LOST,) if loses_quorum else ()))),
         )
-        yield replace(
-            upgrade,
-            reads=upgrade.reads | {HA},
-            gate_reads=upgrade.gate_reads | {COROSYNC, COROSYNC_START, GUEST_MARKS},
-            settled=(*upgrade.settled, *_HEALTHY, *((qdevice.is_qdevice_voting,) if premise.qdevice else ())),
+        yield update_packages.upgrade_step(
+            node,
+            turn.lists,
+            _GATE_TIMEOUT,
+            gate=gate,
+            reads=frozenset({HA}),
+            gate_reads=frozenset({COROSYNC, COROSYNC_START, GUEST_MARKS}),
+            settled=(*_HEALTHY, *((qdevice.is_qdevice_voting,) if premise.qdevice else ())),
             steady=cluster_health.ring_ids,
             stable_for=premise.stable_for,
             expects=expects,
         )
-        yield Step(
+        yield VerificationStep(
             id=f"services/{node}",
             title=f"wait until the services on {node} are running and HA manages its guests again",
             reads=frozenset({HA, SERVICES}),
-            gate=(),
-            act=(),
             done=(
                 partial(_services_are_active, node=node, services=turn.services),
                 partial(_lrm_has_resumed, node=node),
                 *_HEALTHY,
             ),
             timeout=_SERVICES_TIMEOUT,
-            trust_journal=True,
-            expects=expects,
+            on_resume=OnResume.TRUST_JOURNAL,
+            expects=(*expected_findings.upgrade(node), *expects),
         )
         yield from guest_state.verification_step(turn.promises, id=f"verify/{node}")
 

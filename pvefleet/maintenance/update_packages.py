@@ -6,7 +6,7 @@ again on each node immediately before its own upgrade.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import partial
 
 from parsers.apt_get_s import PackageChange, Upgrade
@@ -20,7 +20,8 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.versions import version_numbers
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import Diagnosis, Step
+from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.steps import ActionStep, Diagnosis
 from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts, node_value
 from pvefleet.facts.guests.listing import GUESTS
@@ -30,6 +31,7 @@ from pvefleet.facts.host.packages import BEFORE_UPGRADE, LIST_VERSIONS, LISTS_RE
 from pvefleet.facts.host.packages import UPGRADE as UPGRADE_SECTION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import FOLDER, TASKS
+from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import (
     PACKAGES_PARTLY_INSTALLED,
     UPGRADE_IS_MAJOR,
@@ -202,10 +204,10 @@ def apt_log_hint(verb: str, nodes: tuple[str, ...]) -> Iterator[NextStep]:
         yield pvefleet_step("show the full apt log", f"{PROGRAM} -H {','.join(nodes)} cluster.exec -- cat {_log(task)}")
 
 
-def apt_update_step(since: Mapping[str, int]) -> Step:
+def apt_update_step(since: Mapping[str, int]) -> ActionStep:
     """Return the step that runs ``apt-get update`` on all nodes and checks that all of them may be upgraded."""
     nodes = tuple(since)
-    return Step(
+    return ActionStep(
         id="lists",
         title=f"run apt-get update on {', '.join(nodes)} and simulate the upgrade",
         reads=READS,
@@ -228,13 +230,10 @@ def upgrade_number(since: int) -> int:
     return since + 2
 
 
-def upgrade_steps(node: str, since: int, gate_timeout: float, *, gate: tuple[Check, ...]) -> Iterator[Step]:
-    """Yield the steps that upgrade a node's packages.
-
-    They wait up to *gate_timeout* seconds for *gate*, the checks that the node is ready.
-    """
+def lists_step(node: str, since: int) -> ActionStep:
+    """Return the step that updates a node's package lists once more, just before its upgrade."""
     number = upgrade_number(since)
-    yield Step(
+    return ActionStep(
         id=f"lists/{node}",
         title=f"run apt-get update on {node}",
         reads=frozenset({PACKAGES, TASKS}),
@@ -245,11 +244,31 @@ def upgrade_steps(node: str, since: int, gate_timeout: float, *, gate: tuple[Che
         watch=(detached.watch_task(node, LISTS),),
         timeout=_LISTS_SECONDS,
     )
-    yield Step(
+
+
+def upgrade_step(
+    node: str,
+    since: int,
+    gate_timeout: float,
+    *,
+    gate: Sequence[Check],
+    gate_reads: Reads = frozenset(),
+    reads: Reads = frozenset(),
+    settled: Sequence[Check] = (),
+    steady: Callable[[ClusterFacts], Hashable] | None = None,
+    stable_for: float = 0.0,
+    expects: Sequence[Expected] = (),
+) -> ActionStep:
+    """Return the step that upgrades a node's packages. The keyword arguments add to the step's own fields.
+
+    The step waits up to *gate_timeout* seconds for *gate*, the checks that the node is ready.
+    """
+    number = upgrade_number(since)
+    return ActionStep(
         id=f"upgrade/{node}",
         title=f"upgrade the packages on {node}",
-        reads=frozenset({PACKAGES, TASKS}),
-        gate_reads=frozenset({UPGRADE_SECTION, HA, GUESTS, GUEST_MARKS, GUEST_TASKS}),
+        reads=frozenset({PACKAGES, TASKS}) | reads,
+        gate_reads=gate_reads | {UPGRADE_SECTION, HA, GUESTS, GUEST_MARKS, GUEST_TASKS},
         gate=(
             partial(detached_tasks.is_not_running, node=node, task=UPGRADE),
             partial(upgrade_is_allowed, node=node),
@@ -271,10 +290,13 @@ def upgrade_steps(node: str, since: int, gate_timeout: float, *, gate: tuple[Che
             partial(_upgrade_succeeded, node=node, number=number),
             cluster_health.is_complete_or_standalone,
             partial(cluster_health.is_pmxcfs_writable, node=node),
+            *settled,
         ),
+        steady=steady,
+        stable_for=stable_for,
         watch=(detached.watch_task(node, UPGRADE),),
         timeout=_UPGRADE_SECONDS,
-        expects=expected_findings.upgrade(node),
+        expects=(*expected_findings.upgrade(node), *expects),
         diagnosis=Diagnosis(frozenset({PACKAGES, TASKS}), partial(_partial_install_fix, node=node)),
     )
 

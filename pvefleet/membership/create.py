@@ -12,9 +12,10 @@ from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS
@@ -68,7 +69,7 @@ class CreateCluster(Procedure[CreatePremise]):
         native = ("pvecm", "create", premise.cluster, *member_options(self.founder))
         yield Lane(
             (
-                Step(
+                ActionStep(
                     id=f"create/{node}",
                     title=f"create cluster {premise.cluster} on {node}",
                     reads=frozenset({TASKS}),

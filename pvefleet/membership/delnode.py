@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 
 from pvefleet.cluster.runs import detached_tasks as detached
@@ -11,7 +11,7 @@ from pvefleet.core.formatting import count
 from pvefleet.corosync.rollback_timer import LOCK_FUNCTIONS
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import REFUSED, Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
@@ -54,21 +54,29 @@ def delnode_step(
     gate: tuple[Check, ...],
     timeout: float,
     reads: frozenset[Section] = frozenset(),
-) -> Step:
+    id: str = "",
+    title: str = "",
+    done: Check | None = None,
+    gate_timeout: float = 0.0,
+    is_leftover: bool = False,
+) -> ActionStep:
     """Return the step that removes a node from the nodelist.
 
-    *gate* must prove that this is safe: the node is powered off, or never became a member.
+    *gate* must prove that this is safe: the node is powered off, or never became a member. *id*, *title* and *done*
+    replace those of an ordinary removal. With *is_leftover*, the entry rarely exists.
     """
     name, votes = leaving.pve_name, leaving.votes
     native = f"pvecm delnode {name}"
     expect = f"corosync-quorumtool -e {votes}"
     quorum = leaving.after // 2 + 1
     counted = f" (new total: {count(leaving.after, 'vote')} instead of {leaving.before}, quorum: {quorum})"
-    return Step(
-        id=f"delnode/{leaving.node}",
-        title=f"remove {leaving.node} from the corosync nodelist{counted if leaving.before else ''}",
+    return ActionStep(
+        id=id or f"delnode/{leaving.node}",
+        title=title or f"remove {leaving.node} from the corosync nodelist{counted if leaving.before else ''}",
         reads=reads,
         gate=gate,
+        gate_timeout=gate_timeout,
+        allow_cached_facts=is_leftover,
         act=(
             Command(
                 leaving.through,
@@ -79,38 +87,44 @@ def delnode_step(
             ),
         ),
         gives_quorum=ReleasedStarts(leaving.staying),
-        done=(partial(removal.is_removed_from_nodelist, pve_name=name, staying=leaving.staying),),
+        done=(done or partial(removal.is_removed_from_nodelist, pve_name=name, staying=leaving.staying),),
         settled=(partial(removal.are_remaining_nodes_healthy, staying=leaving.staying),),
         timeout=timeout,
         expects=expected_findings.nodelist_change(leaving.node),
+        hidden_if_done=is_leftover,
+        on_resume=OnResume.REPEAT if is_leftover else OnResume.REQUIRE,
+        revert=Revert.not_needed() if is_leftover else None,
     )
 
 
-def clear_stale_entry_step(leaving: LeavingNode, *, timeout: float) -> Step:
+def clear_stale_entry_step(
+    leaving: LeavingNode, *, timeout: float, id: str = "", done: Check | None = None
+) -> ActionStep:
     """Return the step that removes the stale nodelist entry of an incomplete join, so that the node can join again.
 
     The node itself must report that it is in no cluster, which proves that it cannot be part of any quorum.
     """
     node = leaving.node
-    step = delnode_step(
+    return delnode_step(
         leaving,
+        id=id or f"clear/{node}",
+        title=f"remove the stale nodelist entry of {node}",
         reads=frozenset({PREFLIGHT, TASKS}),
         gate=(
             partial(detached.is_not_running, node=node, task=joining.JOIN_TASK),
             partial(joining.has_stale_entry, node=node),
             partial(joining.members_see_each_other, others=leaving.staying),
         ),
+        done=done or partial(joining.has_no_stale_entry, node=node),
         timeout=timeout,
+        is_leftover=True,
     )
-    title = f"remove the stale nodelist entry of {node}"
-    done = (partial(joining.has_no_stale_entry, node=node),)
-    return replace(step, id=f"clear/{node}", title=title, done=done, is_cleanup=True, allow_cached_facts=True)
 
 
-def clear_for_qdevice_step(leaving: LeavingNode, *, timeout: float) -> Step:
+def clear_for_qdevice_step(leaving: LeavingNode, *, timeout: float) -> ActionStep:
     """Return a :func:`clear_stale_entry_step` that unblocks removing a QDevice.
 
     Without a QDevice, the join clears the entry.
     """
-    done = (partial(joining.allows_qdevice_removal, node=leaving.node, members=leaving.staying),)
-    return replace(clear_stale_entry_step(leaving, timeout=timeout), id=f"unlist/{leaving.node}", done=done)
+    done = partial(joining.allows_qdevice_removal, node=leaving.node, members=leaving.staying)
+    return clear_stale_entry_step(leaving, timeout=timeout, id=f"unlist/{leaving.node}", done=done)

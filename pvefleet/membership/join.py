@@ -8,7 +8,7 @@ it never prompts. An interrupted join resumes from its current state.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
 from typing import ClassVar
@@ -28,10 +28,11 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
 from pvefleet.engine.commands import Command
 from pvefleet.engine.detached import watch_task
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
@@ -48,7 +49,7 @@ from pvefleet.membership.join_checks import JOIN_TASK
 from pvefleet.membership.join_premise import InheritedGuests, JoinPremise, Newcomer
 from pvefleet.membership.join_scripts import key_without_comment, member_options
 from pvefleet.membership.preflight_records import Candidate, Pairs, Standing
-from pvefleet.membership.qdevice_steps import remove_qdevice_step, restore_qdevice_step, setup_precheck_commands
+from pvefleet.membership.qdevice_steps import remove_qdevice_step, setup_precheck_commands, setup_qdevice_step
 
 _POLL_TIMEOUT = 5.0
 _READS = frozenset({PREFLIGHT, TASKS})
@@ -216,12 +217,12 @@ class JoinCluster(Procedure[JoinPremise]):
             first = (join_steps.pop(0), *first)
         yield Lane((*first, *join_steps, *after))
 
-    def _keys_step(self, premise: JoinPremise) -> Step:
+    def _keys_step(self, premise: JoinPremise) -> ActionStep:
         """Return one step that authorizes the keys of all newcomers, which saves a poll of the cluster per node."""
         through, names = premise.through, [newcomer.candidate.name for newcomer in premise.newcomers]
         keys = {newcomer.candidate.name: newcomer.key for newcomer in premise.newcomers}
         login_keys = {key_without_comment(self.login)} if self.login else set()
-        return Step(
+        return ActionStep(
             id="keys",
             title=f"authorize the SSH keys of {listed(names)}{' and your own key' if self.login else ''} cluster-wide",
             reads=_READS,
@@ -238,20 +239,22 @@ class JoinCluster(Procedure[JoinPremise]):
                 for name, key in keys.items()
             ),
             timeout=_POLL_TIMEOUT,
-            undo=Step(
-                id="forget",
-                title=f"revoke the SSH keys of {listed(names)}, except for nodes that are cluster members",
-                reads=_READS,
-                gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
-                continues_after_failure=True,
-                act=tuple(
-                    commands.revoke_key(through, newcomer.key, newcomer.pve_name) for newcomer in premise.newcomers
-                ),
-                done=tuple(
-                    partial(joining.key_is_revoked, node=name, through=through, key=key_without_comment(key))
-                    for name, key in keys.items()
-                ),
-                timeout=_POLL_TIMEOUT,
+            revert=Revert.on_undo(
+                ActionStep(
+                    id="forget",
+                    title=f"revoke the SSH keys of {listed(names)}, except for nodes that are cluster members",
+                    reads=_READS,
+                    gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
+                    continues_after_failure=True,
+                    act=tuple(
+                        commands.revoke_key(through, newcomer.key, newcomer.pve_name) for newcomer in premise.newcomers
+                    ),
+                    done=tuple(
+                        partial(joining.key_is_revoked, node=name, through=through, key=key_without_comment(key))
+                        for name, key in keys.items()
+                    ),
+                    timeout=_POLL_TIMEOUT,
+                )
             ),
         )
 
@@ -275,31 +278,40 @@ class JoinCluster(Procedure[JoinPremise]):
             if newcomer.listed and not newcomer.has_cluster_conf
         )
         title = f"remove the QDevice on {premise.device} (new total: {count(votes_before, 'vote')})"
-        drop = remove_qdevice_step(through, current_nodes, timeout=timeout, title=title)
         all_nodes = (*premise.members, *(joiner.name for joiner in joiners))
-        drop = replace(drop, act=(*setup_precheck_commands(through, all_nodes, premise.device), *drop.act))
-        restore = restore_qdevice_step(through, premise.device, timeout=timeout)
-        if len(all_nodes) % 2:
-            return (*cleared, replace(drop, undo=restore)), ()
-        renewed = replace(restore, title=f"{restore.title} (new total: {votes_after + 1} votes)")
-        return (*cleared, replace(drop, restored_by=restore.id)), (renewed,)
+        stays_removed = len(all_nodes) % 2 == 1
+        restore = setup_qdevice_step(
+            through, premise.device, timeout=timeout, total=0 if stays_removed else votes_after + 1
+        )
+        drop = remove_qdevice_step(
+            through,
+            current_nodes,
+            timeout=timeout,
+            title=title,
+            before=setup_precheck_commands(through, all_nodes, premise.device),
+            revert=Revert.on_undo(restore) if stays_removed else Revert.in_lane(restore),
+        )
+        return (*cleared, drop), () if stays_removed else (restore,)
 
-    def _join_step(self, premise: JoinPremise, newcomer: Newcomer, leaving: LeavingNode) -> Step:
+    def _join_step(self, premise: JoinPremise, newcomer: Newcomer, leaving: LeavingNode) -> ActionStep:
         """Return the step that joins a node. Its undo removes the node from the nodelist as described by *leaving*."""
         node = leaving.node
         votes = leaving.votes + newcomer.candidate.votes
         quorum = votes // 2 + 1
         unjoin = delnode_step(
             leaving,
+            title=f"remove {node} from the corosync nodelist, unless it is a working member",
             reads=_READS,
             # If the join cost the members their quorum, restore it first. This is safe if they all see each other.
             gate=(
                 partial(joining.no_join_running, node=node),
                 partial(joining.members_see_each_other, others=leaving.staying),
             ),
+            gate_timeout=commands.JOIN_TIMEOUT,
+            done=partial(joining.is_member_or_unlisted, node=node),
             timeout=premise.timers.rejoin,
         )
-        return Step(
+        return ActionStep(
             id=f"join/{node}",
             title=f"join {node} to the cluster via {premise.through} (new total: {votes} votes, quorum: {quorum})",
             reads=_READS,
@@ -315,12 +327,7 @@ class JoinCluster(Procedure[JoinPremise]):
             watch=(watch_task(node, JOIN_TASK),),
             timeout=commands.JOIN_TIMEOUT + _POLL_TIMEOUT,
             expects=expected_findings.nodelist_change(node),
-            undo=replace(
-                unjoin,
-                title=f"remove {node} from the corosync nodelist, unless it is a working member",
-                gate_timeout=commands.JOIN_TIMEOUT,
-                done=(partial(joining.is_member_or_unlisted, node=node),),
-            ),
+            revert=Revert.on_undo(unjoin),
         )
 
     def _join_commands(self, premise: JoinPremise, candidate: Candidate) -> tuple[Command, ...]:
@@ -339,9 +346,9 @@ class JoinCluster(Procedure[JoinPremise]):
             node, native, key=key, stdin_prompt=f"Password of root on {premise.through}"
         )
 
-    def _finish_step(self, premise: JoinPremise, node: str) -> Step:
+    def _finish_step(self, premise: JoinPremise, node: str) -> ActionStep:
         authorize_login = (commands.authorize_keys(premise.through, (self.login,)),) if self.login else ()
-        return Step(
+        return ActionStep(
             id=f"finish/{node}",
             cfs_locks=(COROSYNC_CONF,),
             title=f"complete the join of {node}: update corosync.conf, certificates and SSH keys",
@@ -362,7 +369,7 @@ class JoinCluster(Procedure[JoinPremise]):
             timeout=premise.timers.rejoin,
             expects=expected_findings.nodelist_change(node),
             # The membership is incomplete again while the next node joins.
-            trust_journal=True,
+            on_resume=OnResume.TRUST_JOURNAL,
         )
 
 

@@ -7,10 +7,10 @@ QDevice votes on every node.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
+from typing import ClassVar, Unpack
 
 from pvefleet.cluster.quorum.timers import cluster_timers
 from pvefleet.cluster.runs.detached_tasks import is_not_running, not_failed
@@ -22,10 +22,11 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine import detached
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.qnetd import KEY_TRANSFER_FILE, QNETD
 from pvefleet.facts.runs.detached import TASKS
@@ -36,8 +37,8 @@ from pvefleet.membership.qdevice_steps import (
     QDEVICE_TASK,
     REMOVE_TIMEOUT,
     remove_qdevice_step,
-    restore_qdevice_step,
     setup_precheck_commands,
+    setup_qdevice_step,
 )
 
 _READS = frozenset({QNETD, TASKS})
@@ -151,7 +152,7 @@ class SetUpQdevice(_QdeviceChange):
             steps.append(self._install_step(premise))
         yield Lane((*steps, self._setup_step(premise)))
 
-    def _install_step(self, premise: QdevicePremise) -> Step:
+    def _install_step(self, premise: QdevicePremise) -> ActionStep:
         tasks = {(node, _NODE_PACKAGE): _install_on_node(node) for node in premise.without_package}
         packages = [f"{_NODE_PACKAGE} on {', '.join(premise.without_package)}"] if premise.without_package else []
         if premise.qnetd_not_running:
@@ -160,15 +161,17 @@ class SetUpQdevice(_QdeviceChange):
         done = partial(qnetd_checks.packages_are_ready, nodes=premise.nodes)
         return _package_step("qdevice/install", f"install {' and '.join(packages)}", tasks, done)
 
-    def _setup_step(self, premise: QdevicePremise) -> Step:
+    def _setup_step(self, premise: QdevicePremise) -> ActionStep:
         through, nodes, timeout = premise.through, premise.nodes, premise.timeout
-        step = restore_qdevice_step(through, self.qnetd, timeout=timeout)
-        return replace(
-            step,
-            title=f"set up the QDevice on {self.qnetd} (new total: {len(nodes) + 1} votes)",
-            act=(*setup_precheck_commands(through, nodes, self.qnetd), *step.act),
-            settled=(*step.settled, partial(qnetd_checks.setup_has_not_failed, through=through, task=QDEVICE_TASK)),
-            undo=remove_qdevice_step(through, nodes, timeout=timeout, title="remove the QDevice"),
+        return setup_qdevice_step(
+            through,
+            self.qnetd,
+            timeout=timeout,
+            is_new=True,
+            total=len(nodes) + 1,
+            before=setup_precheck_commands(through, nodes, self.qnetd),
+            settled=(partial(qnetd_checks.setup_has_not_failed, through=through, task=QDEVICE_TASK),),
+            revert=Revert.on_undo(remove_qdevice_step(through, nodes, timeout=timeout, title="remove the QDevice")),
         )
 
 
@@ -204,48 +207,63 @@ class RemoveQdevice(_QdeviceChange):
         steps = []
         if premise.configured:
             title = f"remove the QDevice on {self.qnetd} (new total: {len(premise.nodes)} votes)"
-            drop = remove_qdevice_step(premise.through, premise.nodes, timeout=premise.timeout, title=title)
-            restore = restore_qdevice_step(premise.through, self.qnetd, timeout=premise.timeout)
-            steps.append(replace(drop, undo=restore))
+            revert = Revert.on_undo(setup_qdevice_step(premise.through, self.qnetd, timeout=premise.timeout))
+            steps.append(
+                remove_qdevice_step(premise.through, premise.nodes, timeout=premise.timeout, title=title, revert=revert)
+            )
         steps.append(_clean_step(premise))
         if self.purge_host:
             steps.append(self._purge_step(premise.through))
         yield Lane(tuple(steps))
 
-    def _purge_step(self, through: str) -> Step:
+    def _purge_step(self, through: str) -> ActionStep:
         purge = _run_on_server(through, self.qnetd, _PURGE, note=f"apt-get purge {_SERVER_PACKAGE}")
-        title = f"uninstall {_SERVER_PACKAGE} from {self.qnetd}, which no other cluster uses"
-        step = _package_step(
-            "qdevice/purge", title, {(through, _SERVER_PACKAGE): purge}, qnetd_checks.qnetd_is_uninstalled
-        )
+
         install = _install_on_server(through, self.qnetd)
         title = f"reinstall {_SERVER_PACKAGE} on {self.qnetd}"
         undo = _package_step(
             "qdevice/install", title, {(through, _SERVER_PACKAGE): install}, qnetd_checks.qnetd_is_running
         )
-        return replace(step, gate=(qnetd_checks.qnetd_is_unused, *step.gate), gate_timeout=_POLL_TIMEOUT, undo=undo)
+        return _package_step(
+            "qdevice/purge",
+            f"uninstall {_SERVER_PACKAGE} from {self.qnetd}, which no other cluster uses",
+            {(through, _SERVER_PACKAGE): purge},
+            qnetd_checks.qnetd_is_uninstalled,
+            gate=(qnetd_checks.qnetd_is_unused,),
+            gate_timeout=_POLL_TIMEOUT,
+            revert=Revert.on_undo(undo),
+        )
 
 
-def _package_step(name: str, title: str, tasks: Mapping[tuple[str, str], Command], done: Check) -> Step:
+def _package_step(
+    name: str,
+    title: str,
+    tasks: Mapping[tuple[str, str], Command],
+    done: Check,
+    *,
+    gate: Sequence[Check] = (),
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
     """Return a step that runs the detached *tasks*, which are keyed by node and task name."""
-    return Step(
+    return ActionStep(
         id=name,
         title=title,
         reads=_READS,
-        gate=tuple(partial(is_not_running, node=node, task=task) for node, task in tasks),
+        gate=(*gate, *(partial(is_not_running, node=node, task=task) for node, task in tasks)),
         act=tuple(tasks.values()),
         done=(done,),
         settled=tuple(partial(not_failed, node=node, task=task) for node, task in tasks),
         timeout=_INSTALL_TIMEOUT,
+        **options,
     )
 
 
-def _clean_step(premise: QdevicePremise) -> Step:
+def _clean_step(premise: QdevicePremise) -> ActionStep:
     """Return the step that removes the leftovers of an interrupted QDevice setup or removal."""
     nodes, through = premise.nodes, premise.through
     remove = Command(through, ("pvecm", "qdevice", "remove"), REMOVE_TIMEOUT)
     clean = tuple(Command(node, ("/bin/sh", "-c", _CLEAN), 30.0, note=_CLEAN) for node in nodes)
-    return Step(
+    return ActionStep(
         id="qdevice/clean",
         title="remove the leftover configuration of a previous QDevice",
         reads=_READS,
@@ -259,7 +277,9 @@ def _clean_step(premise: QdevicePremise) -> Step:
         done=(partial(qnetd_checks.has_no_leftovers, nodes=nodes, through=through, task=QDEVICE_TASK),),
         settled=(partial(removal.are_remaining_nodes_healthy, staying=nodes),),
         timeout=_POLL_TIMEOUT + premise.timeout,
-        is_cleanup=True,
+        hidden_if_done=True,
+        on_resume=OnResume.REPEAT,
+        revert=Revert.not_needed(),
     )
 
 

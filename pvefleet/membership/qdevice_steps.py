@@ -9,9 +9,10 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.nodes.standing import check_cluster_nodes
 from pvefleet.cluster.quorum.qdevice import is_qdevice_voting
 from pvefleet.cluster.runs.detached_tasks import is_not_running, not_failed
+from pvefleet.cluster.verdict import Check
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.membership import removal
@@ -49,29 +50,50 @@ def remove_qdevice_step(
     *,
     timeout: float,
     title: str = "remove the QDevice, which was set up for a different number of nodes",
-) -> Step:
+    before: Sequence[Command] = (),
+    revert: Revert | None = None,
+) -> ActionStep:
     """Return the step that removes the QDevice from every node and from corosync.conf.
 
-    *members* must be all nodes in the nodelist: ``pvecm`` refuses unless all of them are online.
+    *members* must be all nodes in the nodelist: ``pvecm`` refuses unless all of them are online. The commands
+    *before* run first.
     """
-    return Step(
+    return ActionStep(
         id="qdevice/remove",
         title=title,
         gate=(partial(removal.is_whole_cluster_online, names=members),),
-        act=(Command(through, ("pvecm", "qdevice", "remove"), REMOVE_TIMEOUT),),
+        act=(*before, Command(through, ("pvecm", "qdevice", "remove"), REMOVE_TIMEOUT)),
         gives_quorum=ReleasedStarts(),
         done=(partial(removal.is_qdevice_removed, staying=members),),
         settled=(partial(removal.are_remaining_nodes_healthy, staying=members),),
         timeout=timeout,
         expects=expected_findings.QDEVICE_CHANGE,
+        revert=revert,
     )
 
 
-def restore_qdevice_step(through: str, host: str, *, timeout: float) -> Step:
-    """Return the step that sets up the QDevice again. It must vote at most *timeout* seconds after the command ends."""
-    return Step(
+def setup_qdevice_step(
+    through: str,
+    host: str,
+    *,
+    timeout: float,
+    is_new: bool = False,
+    total: int = 0,
+    before: Sequence[Command] = (),
+    settled: Sequence[Check] = (),
+    revert: Revert | None = None,
+) -> ActionStep:
+    """Return the step that sets up the QDevice, which must vote at most *timeout* seconds after the command ends.
+
+    Args:
+        is_new: the cluster had no QDevice before the run.
+        total: the new number of votes, for the title.
+        before, settled: further commands that run first, and further checks.
+    """
+    counted = f" (new total: {total} votes)" if total else ""
+    return ActionStep(
         id="qdevice/setup",
-        title=f"set up the QDevice on {host} again",
+        title=f"set up the QDevice on {host}{'' if is_new else ' again'}{counted}",
         reads=frozenset({TASKS}),
         gate=(
             partial(check_cluster_nodes, check=cluster_health.all_nodes_are_members),
@@ -79,11 +101,15 @@ def restore_qdevice_step(through: str, host: str, *, timeout: float) -> Step:
             partial(is_not_running, node=through, task=QDEVICE_TASK),
         ),
         allow_cached_facts=True,
-        act=(detached.start(through, QDEVICE_TASK, ("pvecm", "qdevice", "setup", host), seconds=_SETUP_TIMEOUT),),
+        act=(
+            *before,
+            detached.start(through, QDEVICE_TASK, ("pvecm", "qdevice", "setup", host), seconds=_SETUP_TIMEOUT),
+        ),
         gives_quorum=ReleasedStarts(),
         done=(partial(check_cluster_nodes, check=is_qdevice_voting),),
-        settled=(partial(not_failed, node=through, task=QDEVICE_TASK),),
+        settled=(partial(not_failed, node=through, task=QDEVICE_TASK), *settled),
         watch=(detached.watch_task(through, QDEVICE_TASK),),
         timeout=_SETUP_TIMEOUT + timeout,
         expects=expected_findings.QDEVICE_CHANGE,
+        revert=revert,
     )

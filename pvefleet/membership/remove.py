@@ -27,10 +27,11 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
@@ -51,7 +52,7 @@ from pvefleet.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.maintenance.node_outage import power_off
 from pvefleet.membership import removal, remove_findings
 from pvefleet.membership.delnode import LeavingNode, delnode_step
-from pvefleet.membership.qdevice_steps import remove_qdevice_step, restore_qdevice_step, setup_precheck_commands
+from pvefleet.membership.qdevice_steps import remove_qdevice_step, setup_precheck_commands, setup_qdevice_step
 from pvefleet.membership.remove_drain import (
     ALL_GUESTS,
     drain_for_removal_steps,
@@ -238,17 +239,17 @@ class RemoveNode(Procedure[RemovePremise]):
             last = () if deferred_qdevice_note(premise) else (remove_qdevice_step(through, staying, timeout=timeout),)
             return (*steps, *last)
         title = f"remove the QDevice on {premise.device} (new total: {premise.leaving[0].before} votes)"
-        drop = remove_qdevice_step(through, (*staying, *self.nodes), timeout=timeout, title=title)
+        members = (*staying, *self.nodes)
         if len(staying) % 2:
-            return (drop, *steps)
-        restore = restore_qdevice_step(through, premise.device, timeout=timeout)
-        restore = replace(restore, title=f"{restore.title} (new total: {premise.leaving[-1].after + 1} votes)")
-        drop = replace(
-            drop, act=(*setup_precheck_commands(through, staying, premise.device), *drop.act), restored_by=restore.id
+            return (remove_qdevice_step(through, members, timeout=timeout, title=title), *steps)
+        restore = setup_qdevice_step(through, premise.device, timeout=timeout, total=premise.leaving[-1].after + 1)
+        prechecks = setup_precheck_commands(through, staying, premise.device)
+        drop = remove_qdevice_step(
+            through, members, timeout=timeout, title=title, before=prechecks, revert=Revert.in_lane(restore)
         )
         return (drop, *steps, restore)
 
-    def _power_off_step(self, leaving: LeavingNode, premise: RemovePremise) -> Step:
+    def _power_off_step(self, leaving: LeavingNode, premise: RemovePremise) -> ActionStep:
         node, name = leaving.node, leaving.pve_name
         known_hosts = f"/etc/pve/nodes/{name}/ssh_known_hosts /etc/ssh/ssh_known_hosts"
         options = ("BatchMode=yes", "ConnectTimeout=10", f"HostKeyAlias={name}", f"UserKnownHostsFile={known_hosts}")
@@ -257,29 +258,29 @@ class RemoveNode(Procedure[RemovePremise]):
             *(argument for option in options for argument in ("-o", option)),
             f"root@{premise.addresses[node]}",
         )
-        step = Step(
+        command = Command(
+            leaving.through, (*argv, "systemctl", "poweroff"), 30.0, note=f"ssh {name} systemctl poweroff"
+        )
+        is_drained = premise.emptied is not None
+        return ActionStep(
             id=f"off/{node}",
             title=f"shut down {node} and verify that it is powered off",
             reads=_EVIDENCE_READS | {GUESTS},
             gate_reads=REPLICA_READS,
             gate=(
+                *((partial(ha_guests_have_left, node=node),) if is_drained else ()),
                 partial(removal.has_no_guests, node=node, pve_name=name),
                 partial(removal.are_remaining_nodes_healthy, staying=leaving.staying),
                 partial(last_copy.data_survives_node_removal, nodes=(node,)),
             ),
-            act=(
-                Command(leaving.through, (*argv, "systemctl", "poweroff"), 30.0, note=f"ssh {name} systemctl poweroff"),
-            ),
+            act=(power_off(node) if is_drained else command,),
             stops_node=node,
             done=(partial(removal.is_down_or_removed, node=node),),
             timeout=_SHUTDOWN_TIMEOUT,
             expects=expected_findings.nodelist_change(node),
         )
-        if premise.emptied is None:
-            return step
-        return replace(step, gate=(partial(ha_guests_have_left, node=node), *step.gate), act=(power_off(node),))
 
-    def _delnode_step(self, leaving: LeavingNode, premise: RemovePremise, *, others: tuple[str, ...]) -> Step:
+    def _delnode_step(self, leaving: LeavingNode, premise: RemovePremise, *, others: tuple[str, ...]) -> ActionStep:
         node, staying = leaving.node, leaving.staying
         gate: tuple[Check, ...] = (
             partial(removal.are_down_or_unconfigured, names=(node,)),
@@ -293,13 +294,16 @@ class RemoveNode(Procedure[RemovePremise]):
             )
         if not self.dead:
             gate = (partial(removal.has_no_guests, node=node, pve_name=leaving.pve_name), *gate)
-        step = delnode_step(leaving, gate=gate, timeout=premise.timeout, reads=_EVIDENCE_READS)
-        # The remaining nodes may still be forming their new membership when the node's power-off is confirmed.
-        return replace(step, gate_timeout=premise.timeout) if premise.is_member else step
 
-    def _cleanup_step(self, removed: tuple[LeavingNode, ...]) -> Step:
+        # The remaining nodes may still be forming their new membership when the node's power-off is confirmed.
+        gate_timeout = premise.timeout if premise.is_member else 0.0
+        return delnode_step(
+            leaving, gate=gate, gate_timeout=gate_timeout, timeout=premise.timeout, reads=_EVIDENCE_READS
+        )
+
+    def _cleanup_step(self, removed: tuple[LeavingNode, ...]) -> ActionStep:
         staying, names = removed[0].staying, [leaving.pve_name for leaving in removed]
-        return Step(
+        return ActionStep(
             id="tidy",
             title=f"clean up /etc/pve for {listed(self.nodes)}: remove SSH keys and node directories without guests",
             reads=frozenset({MENTIONS}),

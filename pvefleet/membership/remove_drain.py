@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.replicas.model import effective_target
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import guests_of_jobs
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.replicas.jobs import quorate_view
+from pvefleet.maintenance import node_steps
 from pvefleet.maintenance.drain_plan import DrainPlan
 from pvefleet.maintenance.guest_verdicts import GuestVerdicts
 from pvefleet.maintenance.node_outage import is_offline
-from pvefleet.maintenance.node_steps import drain_steps, wait_for_ha_step
-from pvefleet.maintenance.node_steps import end_maintenance_step as service_step
 from pvefleet.maintenance.options import DrainOptions
+from pvefleet.maintenance.stop_steps import stop_steps
 from pvefleet.membership import removal
 from pvefleet.membership.delnode import LeavingNode
 from pvefleet.replication.steps import OldJob, RemovalMode, delete_step
@@ -60,21 +59,26 @@ def drain_for_removal_steps(
     leaving: LeavingNode, emptied: DrainPlan, jobs: Sequence[JobGroup], *, in_maintenance: bool
 ) -> Iterator[Step]:
     """Yield the steps that drain the leaving node. *in_maintenance* is true if it is already in HA maintenance mode."""
-    for step in drain_steps(emptied, in_maintenance=in_maintenance):
-        if step.id == f"maintenance/{leaving.node}":
-            yield replace(step, restored_by=end_maintenance_step(leaving).id, undo=None, temporary=False)
-        else:
-            yield step
-    left = wait_for_ha_step(emptied)
-    yield replace(left, done=(partial(_passes_or_node_off, checks=left.done, leaving=leaving),))
+    yield from node_steps.eject_steps(emptied)
+    for guest in emptied.stops:
+        yield from stop_steps(guest, emptied)
+    yield from node_steps.suspend_steps(emptied)
+    if not (in_maintenance or emptied.without_maintenance):
+        yield node_steps.maintenance_step(emptied, ended_by=end_maintenance_step(leaving))
+    yield from node_steps.migration_steps(emptied)
+    yield node_steps.wait_for_ha_step(emptied).wrap_done(partial(_passes_or_node_off, leaving=leaving))
     for group in jobs:
-        step = delete_step(group, RemovalMode.DELETE, through=leaving.through)
         ids = tuple(job.id for job in group)
-        done = partial(_passes_or_not_targeted, checks=step.done, jobs=ids, node=leaving.node)
-        # The drain's own migrations reverse these jobs, so the engine cannot compare them with the plan.
-        step = replace(step, targets=guests_of_jobs(ids), done=(done,), atomic=False)
-        unchanged = (partial(no_job_targets_another_node, jobs=ids, node=leaving.node),) if ids[1:] else ()
-        yield replace(step, gate=(*step.gate, *unchanged))
+        step = delete_step(
+            group,
+            RemovalMode.DELETE,
+            through=leaving.through,
+            gate=(partial(no_job_targets_another_node, jobs=ids, node=leaving.node),) if ids[1:] else (),
+            # The drain's own migrations reverse these jobs, so the engine cannot compare them with the plan.
+            targets=guests_of_jobs(ids),
+            atomic=False,
+        )
+        yield step.wrap_done(partial(_passes_or_not_targeted, jobs=ids, node=leaving.node))
 
 
 def no_job_targets_another_node(facts: ClusterFacts, *, jobs: Sequence[str], node: str) -> Verdict:
@@ -108,8 +112,10 @@ def _passes_or_not_targeted(
     return first_unmet(checks, facts) if targets_node else MET
 
 
-def end_maintenance_step(leaving: LeavingNode) -> Step:
+def end_maintenance_step(leaving: LeavingNode) -> ActionStep:
     """Return the step that disables HA maintenance mode, which is impossible once the node has left the nodelist."""
-    step = service_step(leaving.node, leaving.pve_name, leaving.through)
+
     title = f"disable HA maintenance mode for {leaving.node} before it leaves the nodelist"
-    return replace(step, title=title, gate_timeout=_CRM_ELECTION_TIMEOUT)
+    return node_steps.end_maintenance_step(
+        leaving.node, leaving.pve_name, leaving.through, title=title, gate_timeout=_CRM_ELECTION_TIMEOUT
+    )

@@ -18,9 +18,10 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.facts.agent import alerts, black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
@@ -194,7 +195,7 @@ class ResetNode(Procedure[ResetPremise]):
     def lanes(self, premise: ResetPremise) -> Iterator[Lane]:
         """Yield one lane that resets the node first, so that it cannot be part of a quorum when it is unlisted."""
         node = self.node
-        separate_step = Step(
+        separate_step = ActionStep(
             id=f"separate/{node}",
             title=f"remove the cluster configuration from {node}",
             reads=_READS | {Login(node)},
@@ -211,7 +212,7 @@ class ResetNode(Procedure[ResetPremise]):
             timeout=_RESET_TIMEOUT + _POLL_TIMEOUT,
             expects=expected_findings.nodelist_change(node),
         )
-        steps = [separate_step]
+        steps: list[Step] = [separate_step]
         if premise.removal is not None:
             # As for a dead node, the guests of a separated node cannot migrate, and their configurations are kept.
             (lane,) = RemoveNode((node,), dead=bool(premise.departed_guests)).lanes(premise.removal)

@@ -10,8 +10,8 @@ from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.guests import owed

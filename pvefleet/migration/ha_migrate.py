@@ -9,8 +9,8 @@ from typing import ClassVar
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL

@@ -23,9 +23,10 @@ from pvefleet.core.formatting import listed, named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
 from pvefleet.engine.detached import watch_queue
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -56,14 +57,22 @@ from pvefleet.guests.steps.downtime import impact_line, migration_impact
 from pvefleet.guests.steps.guest_lanes import Limits, PlacedGuest
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.steps.leftovers import guest_repairs
-from pvefleet.guests.steps.pending_imports import stale_import_findings, unread_import_findings, with_migration_gate
+from pvefleet.guests.steps.pending_imports import stale_import_findings, unread_import_findings
 from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.ha import move_request
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.migration.destination import PLAN_READS, Migration, MigrationMode
 from pvefleet.migration.guest_remedies import migration_hint
 from pvefleet.migration.plan import MigrationPlan, migration_plan
-from pvefleet.migration.steps import clear_step, job_place, migration_succeeded, promise_of, unless_running_on_target
+from pvefleet.migration.steps import (
+    TARGET_READS,
+    MoveOptions,
+    clear_step,
+    job_place,
+    migration_succeeded,
+    promise_of,
+    target_gate,
+)
 from pvefleet.replication.run import run_job_step, wait_for_runs_step
 from pvefleet.replication.steps import enable_step
 
@@ -262,14 +271,14 @@ class _MigrationProcedure(Procedure[Premise]):
         by_sid = {migration.ha: migration for migration in going}
         for order in (*premise.orders, *premise.spread_orders):
             together = [by_sid[sid] for sid in (order.sid, *order.along) if sid in by_sid]
-            before = tuple(step for guest in together if self._updates_replica(guest) for step in self._steps(guest))
+            before = tuple(
+                step for guest in together if self._updates_replica(guest) for step in self._preparation(guest)
+            )
             for lane in MoveRequest(MIGRATE, order.sid, by_sid[order.sid].target).lanes(order):
                 yield replace(lane, steps=(*before, *lane.steps, *_forget_steps(premise, together)))
         for guest in (migration for migration in going if not migration.ha):
-            place = PlacedGuest(guest.vmid, guest.type, guest.source)
-            target = premise.takers.get(guest.target, premise.target)
-            steps = (*self._steps(guest, self._move(guest, place, target)), *_forget_steps(premise, [guest]))
-            yield place.lane(steps, _LIMITS, ahead=_QUEUE_AHEAD)
+            move = self.move_step(guest, premise.takers.get(guest.target, premise.target), MoveOptions())
+            yield self.guest_lane(guest, move, *_forget_steps(premise, [guest]))
         for recovery in premise.from_copies:
             place = PlacedGuest(recovery.guest.vmid, recovery.guest.type, recovery.guest.target)
             steps = tuple(
@@ -317,25 +326,30 @@ class _MigrationProcedure(Procedure[Premise]):
     def _updates_replica(self, guest: Migration) -> bool:
         return bool(guest.job) and self.mode is not MigrationMode.MIGRATE
 
-    def _steps(self, guest: Migration, *move: Step) -> Iterator[Step]:
-        """Yield the steps that prepare the target, and then *move*, with the gates that protect the target's disks."""
+    def guest_lane(self, guest: Migration, move: ActionStep, *after: Step) -> Lane:
+        """Return the lane of a non-HA guest, which prepares the target before the step *move*."""
+        place = PlacedGuest(guest.vmid, guest.type, guest.source)
+        return place.lane((*self._preparation(guest), move, *after), _LIMITS, ahead=_QUEUE_AHEAD)
+
+    def _preparation(self, guest: Migration) -> Iterator[Step]:
+        """Yield the steps that prepare the target, with the gates that protect the target's disks."""
         if guest.replicating and self._updates_replica(guest):
             yield wait_for_runs_step(job_place(guest), since=guest.last_started, timeout=guest.within)
-        for step in (*self._before(guest), *move):
-            yield unless_running_on_target(guest, with_migration_gate(step, (guest.target, guest.vmid)))
+        for step in self._before(guest):
+            yield step.with_gate(*target_gate(guest), reads=TARGET_READS)
 
-    def _before(self, guest: Migration) -> Iterator[Step]:
+    def _before(self, guest: Migration) -> Iterator[ActionStep]:
         """Yield the steps before the move: remove blocking images, and update the replica on the target."""
         if guest.in_the_way:
             yield clear_step(guest)
         if not self._updates_replica(guest):
             return
-        run = run_job_step(job_place(guest), since=guest.last_started, timeout=guest.within)
+        run = partial(run_job_step, job_place(guest), since=guest.last_started, timeout=guest.within)
         if guest.off:
             yield enable_step(guest.job, through=guest.source, gate=self._nothing_lost(guest), reads=REPLICA_READS)
-            yield run
+            yield run()
         else:
-            yield replace(run, gate=(*run.gate, *self._nothing_lost(guest)), gate_reads=REPLICA_READS)
+            yield run(gate=self._nothing_lost(guest), gate_reads=REPLICA_READS)
 
     def _nothing_lost(self, guest: Migration) -> tuple[Check, ...]:
         """Return the gates that protect unreplicated data on the target. A migration runs even a disabled job."""
@@ -345,7 +359,9 @@ class _MigrationProcedure(Procedure[Premise]):
             return (partial(last_copy.no_last_copy_lost, removed=((guest.vmid, guest.target),), overwritten=True),)
         return (partial(run_loses_no_data, copy=job_place(guest)),)
 
-    def _move(self, guest: Migration, place: PlacedGuest, target: str) -> Step:
+    def move_step(self, guest: Migration, target: str, extra: MoveOptions) -> ActionStep:
+        """Return the step that migrates a non-HA guest. *target* is the cluster's name of the target node."""
+        place = PlacedGuest(guest.vmid, guest.type, guest.source)
         online: tuple[str, ...] = (
             ("--online", "1", "--with-local-disks", "1") if guest.type == "qemu" else ("--restart", "1")
         )
@@ -365,32 +381,37 @@ class _MigrationProcedure(Procedure[Premise]):
             )
         has_left = partial(gates.no_longer_owns, node=guest.source, vmids=(guest.vmid,))
         task_ended = partial(first_unmet, (has_left, partial(migration_succeeded, guest=guest, task=place.task)))
-        return Step(
-            id=f"move/{guest.vmid}",
+        result: tuple[Check, ...] = (
+            partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest)),
+            partial(gates.arrived_on_target, guest=guest, runs=guest.running),
+        )
+        return ActionStep(
+            id=extra.id or f"move/{guest.vmid}",
             title=f"migrate {TYPE_LABELS[guest.type]} {guest.vmid} from {guest.source} to {guest.target}",
             reads=guest_state.READS | guest_lanes.READS,
-            gate_reads=REPLICA_READS,
+            gate_reads=REPLICA_READS | TARGET_READS | extra.gate_reads,
             gate=(
                 partial(gates.is_quorate_and_owners_agree, node=guest.target),
                 *self._nothing_lost(guest),
                 *((partial(keeps_unconfigured_disks, copy=job_place(guest)),) if guest.job else ()),
                 partial(guest_marks.is_free_to_change, node=guest.source, vmid=guest.vmid),
                 partial(detached.is_not_running, node=guest.source, task=place.task),
+                *target_gate(guest),
+                *extra.gate,
             ),
-            gate_timeout=600.0,
+            gate_timeout=extra.gate_timeout,
             act=(place.migrate(target, *options, max_parallel=_LIMITS.node),),
             targets=(Target(guest.vmid, Access.INTERRUPTS if guest.type == "lxc" else Access.USES),),
             done=(has_left,),
-            settled=(
-                partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest)),
-                partial(gates.arrived_on_target, guest=guest, runs=guest.running),
-            ),
+            settled=(partial(extra.judge_result, checks=result),) if extra.judge_result else result,
             timeout=max(STALL_SECONDS, 2.0 * guest.shutdown_timeout),
             transfers=migrations_from(guest.source, guest.vmid),
             watch=(watch_queue(guest.source),),
             diagnosis=migration_diagnosis((guest.vmid,), guest.target, self.storage_map),
             leftovers=partial(guest_repairs, promise=promise_of(guest)),
             expects=expected_findings.migration(guest.source),
+            on_resume=extra.on_resume,
+            revert=extra.revert,
         )
 
 

@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.cluster.runs import detached_tasks as detached
-from pvefleet.cluster.verdict import Check, Verdict, first_unmet
+from pvefleet.cluster.verdict import Check, CheckWrapper, Verdict, first_unmet
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import Reads, Section
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import salvage
 from pvefleet.guests.placement.volume_fit import image_removal_argv, is_image_volume_id, volumes_are_absent
 from pvefleet.guests.steps import gates, guest_marks, guest_state
 from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.pending_imports import STALE_IMPORT_READS, no_stale_import
 from pvefleet.migration.destination import Migration
 from pvefleet.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
 
@@ -54,13 +55,38 @@ def promise_of(guest: Migration) -> GuestPromise:
     return GuestPromise(guest.vmid, guest.type, guest.running, guest.target)
 
 
-def unless_running_on_target(guest: Migration, step: Step) -> Step:
-    """Add the gate that the guest is not running on its target, because the step writes to its disks there."""
-    not_running = partial(gates.does_not_run, node=guest.target, vmid=guest.vmid)
-    return replace(step, gate=(*step.gate, not_running), gate_reads=step.gate_reads | {GUESTS})
+TARGET_READS = STALE_IMPORT_READS | {GUESTS}
+"""The sections that :func:`target_gate` needs."""
 
 
-def clear_step(guest: Migration) -> Step:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MoveOptions:
+    """How a migration differs if it is part of another procedure, such as a drain.
+
+    Attributes:
+        id: replaces the step's ID.
+        gate, gate_reads: further checks, and the sections that they need.
+        judge_result: evaluates the checks of the migration's result.
+    """
+
+    id: str = ""
+    gate: tuple[Check, ...] = ()
+    gate_reads: Reads = frozenset()
+    gate_timeout: float = 600.0
+    judge_result: CheckWrapper | None = None
+    on_resume: OnResume = OnResume.REQUIRE
+    revert: Revert | None = None
+
+
+def target_gate(guest: Migration) -> tuple[Check, ...]:
+    """Return the gate of a step that writes to the guest's disks on its target."""
+    return (
+        partial(no_stale_import, places=((guest.target, guest.vmid),)),
+        partial(gates.does_not_run, node=guest.target, vmid=guest.vmid),
+    )
+
+
+def clear_step(guest: Migration) -> ActionStep:
     """Return the step that removes the old cloud-init images that would block the migration."""
     volumes = tuple(filter(is_image_volume_id, guest.in_the_way))
     datasets = tuple(image for image in guest.in_the_way if image not in volumes)
@@ -72,7 +98,7 @@ def clear_step(guest: Migration) -> Step:
     if volumes:
         reads.add(LOCAL_VOLUMES)
         done.append(partial(volumes_are_absent, node=guest.target, volumes=volumes))
-    return Step(
+    return ActionStep(
         id=f"clear/{guest.vmid}",
         title=f"remove the old cloud-init image of guest {guest.vmid} on {guest.target}",
         reads=frozenset(reads),

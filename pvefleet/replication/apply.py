@@ -10,8 +10,9 @@ from typing import ClassVar
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.node_logins import REPLICATION
@@ -154,6 +155,6 @@ class ApplyJobs(Procedure[ApplyPremise]):
         if steps:
             yield Lane(tuple(steps))
 
-    def _update_step(self, change: JobChange, through: str) -> Step:
+    def _update_step(self, change: JobChange, through: str) -> ActionStep:
         gate = (partial(run_loses_no_data, copy=change.place, accepted=self.accepted),) if change.enables else ()
         return update_step(change.id, change.target, change.before, change.after, through=through, gate=gate)

@@ -11,9 +11,9 @@ from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.node_logins import REPLICATION
 from pvefleet.facts.section import Section

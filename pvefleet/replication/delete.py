@@ -12,8 +12,8 @@ from pvefleet.cluster.replicas.target_only import pool_of, replicated_datasets, 
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.jobs import JOB_CANNOT_BE_REMOVED_NOW, JOB_REMOVAL_EFFECT

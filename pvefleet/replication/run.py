@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import ClassVar
@@ -10,13 +10,15 @@ from typing import ClassVar
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, effective_target
+from pvefleet.cluster.verdict import Check
 from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, OnResume, Step, VerificationStep
 from pvefleet.engine.targets import job_targets
 from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
@@ -24,7 +26,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.host.services import UNIT_JOURNALS
 from pvefleet.facts.pve.node_logins import REPLICATION
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import Reads, Section
 from pvefleet.findings.jobs import JOB_CANNOT_RUN_NOW
 from pvefleet.guests.placement import transfer_fit
 from pvefleet.guests.placement.prerequisites import job_storage_obstacles
@@ -116,7 +118,7 @@ class RunJob(Procedure[RunJobPremise]):
     def lanes(self, premise: RunJobPremise) -> Iterator[Lane]:
         """Yield the run. First wait for any run in progress, because its snapshot predates this request."""
         place = premise.place
-        steps = [run_job_step(place, since=premise.last_started, timeout=premise.timeout)]
+        steps: list[Step] = [run_job_step(place, since=premise.last_started, timeout=premise.timeout)]
         if premise.running:
             steps.insert(0, wait_for_runs_step(place, since=premise.last_started, timeout=premise.timeout))
         yield Lane(tuple(steps))
@@ -134,39 +136,49 @@ def _place(view: ReplicationView, job: ReplicationJob) -> JobPlace:
     return JobPlace(job.id, replication_jobs.owner_of(view, job.guest), effective_target(view, job))
 
 
-def run_job_step(place: JobPlace, *, since: int, timeout: float) -> Step:
+def run_job_step(
+    place: JobPlace,
+    *,
+    since: int,
+    timeout: float,
+    id_prefix: str = "",
+    gate: Sequence[Check] = (),
+    gate_reads: Reads = frozenset(),
+    needed_for: Check | None = None,
+    reads: Reads = frozenset(),
+) -> ActionStep:
     """Return the step that triggers a job on its guest's node. On any other node, the command silently does nothing.
 
     *since* is the start of the job's last run as a Unix timestamp. The step fails after *timeout* seconds without
-    progress.
+    progress. With *needed_for*, a check that needs the sections *reads*, the job runs only if that check fails.
     """
-    return Step(
-        id=f"run/{place.job}",
+    succeeded = partial(run_checks.run_has_succeeded, place=place, since=since)
+    return ActionStep(
+        id=f"{id_prefix}run/{place.job}",
         title=f"replicate guest {place.guest} from {place.owner} to {place.target}",
-        reads=READS,
-        gate=(partial(cluster_health.is_pmxcfs_writable, node=place.owner),),
+        reads=READS | reads,
+        gate_reads=gate_reads,
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=place.owner), *gate),
         act=(Command(place.owner, ("pvesr", "schedule-now", place.job), COMMAND_TIMEOUT),),
         targets=job_targets(place.job),
         diagnosis=replication_diagnosis(place),
         # A later rollback or migration removes the evidence of this run.
-        trust_journal=True,
-        done=(partial(run_checks.run_has_succeeded, place=place, since=since),),
+        on_resume=OnResume.TRUST_JOURNAL,
+        done=(needed_for or succeeded,),
+        settled=(succeeded,) if needed_for else (),
         timeout=timeout,
         transfers=Transfers(TransferKind.REPLICATION, place.owner, (place.guest,)),
         atomic=True,
     )
 
 
-def wait_for_runs_step(place: JobPlace, *, since: int, timeout: float) -> Step:
+def wait_for_runs_step(place: JobPlace, *, since: int, timeout: float) -> VerificationStep:
     """Return the step that precedes :func:`run_job_step` if a job of the guest holds its migration lock."""
-    return Step(
+    return VerificationStep(
         id=f"wait/{place.job}",
         title=f"wait for the current replication of guest {place.guest} on {place.owner}",
         reads=READS,
-        gate=(),
-        act=(),
         done=(partial(run_checks.earlier_runs_have_ended, place=place, since=since),),
         timeout=timeout,
         transfers=Transfers(TransferKind.REPLICATION, place.owner, (place.guest,)),
-        atomic=True,
     )

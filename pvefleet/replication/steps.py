@@ -7,7 +7,7 @@ minute, and then runs or removes jobs. A run that has already started continues.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
 
@@ -17,7 +17,8 @@ from pvefleet.core.formatting import listed
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences
-from pvefleet.engine.steps import Step
+from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.engine.targets import Access, Target, job_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
@@ -97,9 +98,11 @@ def _step(
     through: str,
     gate: tuple[Check, ...] = (),
     reads: frozenset[Section] = frozenset(),
-) -> Step:
+    revert: Revert | None = None,
+    expects: tuple[Expected, ...] = (),
+) -> ActionStep:
     """Return a step that runs one ``pvesr`` command on a quorate node. *reads* are the sections that *gate* needs."""
-    return Step(
+    return ActionStep(
         id=step_id,
         title=title,
         reads=READS,
@@ -109,46 +112,55 @@ def _step(
         targets=targets,
         done=(done,),
         timeout=STEP_TIMEOUT,
+        expects=expects,
+        revert=revert,
         atomic=True,
     )
 
 
-def disable_step(job: str, *, through: str, restored_by: str = "") -> Step:
-    """Return the step that disables a job.
-
-    *restored_by* is the ID of the step that enables it again, if there is one.
-    """
-    disabled = partial(replication_jobs.job_is_disabled, job=job)
-    step = _step(
+def disable_step(job: str, *, through: str) -> ActionStep:
+    """Return the step that disables a job. Its undo enables the job if that loses no data."""
+    undo = enable_step(job, through=through, gate=(partial(enabling_loses_no_data, job=job),), reads=REPLICA_READS)
+    return _step(
         f"disable/{job}",
         f"disable replication job {job}",
         ("disable", job),
-        disabled,
+        partial(replication_jobs.job_is_disabled, job=job),
         job_targets(job),
         through=through,
+        expects=expected_findings.disabled_jobs(job, until=""),
+        revert=Revert.on_undo(undo),
     )
-    gate = (partial(enabling_loses_no_data, job=job),)
-    undo = None if restored_by else enable_step(job, through=through, gate=gate, reads=REPLICA_READS)
-    expects = expected_findings.disabled_jobs(job, until=restored_by)
-    return replace(step, undo=undo, restored_by=restored_by, expects=expects)
 
 
 def enable_step(
-    job: str, *, through: str, gate: tuple[Check, ...] = (), reads: frozenset[Section] = frozenset()
-) -> Step:
+    job: str,
+    *,
+    through: str,
+    gate: tuple[Check, ...] = (),
+    reads: frozenset[Section] = frozenset(),
+    revert: Revert | None = None,
+) -> ActionStep:
     """Return the step that enables a job. Its next run makes the target an exact copy of the source.
 
-    *gate* must therefore prove that the target holds no data that is still needed. The step has no undo, because it is
-    usually itself the reversal of a :func:`disable_step`.
+    *gate* must therefore prove that the target holds no data that is still needed.
     """
     enabled = partial(replication_jobs.job_is_enabled, job=job)
     title = f"enable replication job {job}"
     return _step(
-        f"enable/{job}", title, ("enable", job), enabled, job_targets(job), through=through, gate=gate, reads=reads
+        f"enable/{job}",
+        title,
+        ("enable", job),
+        enabled,
+        job_targets(job),
+        through=through,
+        gate=gate,
+        reads=reads,
+        revert=revert,
     )
 
 
-def create_step(new: NewJob, *, through: str) -> Step:
+def create_step(new: NewJob, *, through: str) -> ActionStep:
     """Return the step that creates a job. Its first run is due immediately and sends all data."""
     settings = new.settings
     argv = ["create-local-job", new.id, new.pve_name, "--schedule", settings.schedule]
@@ -157,9 +169,9 @@ def create_step(new: NewJob, *, through: str) -> Step:
     argv += ["--disable", "1"] if settings.disabled else []
     created = partial(replication_jobs.job_has_settings, job=new.id, target=new.target, settings=settings)
     title, targets = f"create replication job {new.id} to {new.target}", job_targets(new.id, Access.CREATES)
-    step = _step(f"create/{new.id}", title, argv, created, targets, through=through)
+
     undo = delete_step((OldJob(new.id),), RemovalMode.KEEP if new.copied else RemovalMode.DELETE, through=through)
-    return replace(step, undo=undo)
+    return _step(f"create/{new.id}", title, argv, created, targets, through=through, revert=Revert.on_undo(undo))
 
 
 def update_step(
@@ -170,21 +182,11 @@ def update_step(
     *,
     through: str,
     gate: tuple[Check, ...] = (),
-) -> Step:
+) -> ActionStep:
     """Return the step that changes the settings of a job to *target*. Its undo restores the previous settings.
 
     If the change enables the job, *gate* must prove that the target holds no data that is still needed.
     """
-    step = _step(
-        f"update/{job}",
-        f"update replication job {job}",
-        ("update", job, *_update_options(before, after)),
-        partial(replication_jobs.job_has_settings, job=job, target=target, settings=after),
-        job_targets(job, Access.DISCARDS, Access.CREATES),
-        through=through,
-        gate=gate,
-        reads=REPLICA_READS if gate else frozenset(),
-    )
     undo_gate = (partial(enabling_loses_no_data, job=job),) if after.disabled and not before.disabled else ()
     undo = _step(
         f"restore/{job}",
@@ -196,11 +198,33 @@ def update_step(
         gate=undo_gate,
         reads=REPLICA_READS if undo_gate else frozenset(),
     )
-    return replace(step, undo=undo)
+    return _step(
+        f"update/{job}",
+        f"update replication job {job}",
+        ("update", job, *_update_options(before, after)),
+        partial(replication_jobs.job_has_settings, job=job, target=target, settings=after),
+        job_targets(job, Access.DISCARDS, Access.CREATES),
+        through=through,
+        gate=gate,
+        reads=REPLICA_READS if gate else frozenset(),
+        revert=Revert.on_undo(undo),
+    )
 
 
-def delete_step(jobs: Sequence[OldJob], mode: RemovalMode, *, through: str, step_id: str = "") -> Step:
-    """Return the step that marks all *jobs* for removal and then waits for them together. *step_id* is the step ID."""
+def delete_step(
+    jobs: Sequence[OldJob],
+    mode: RemovalMode,
+    *,
+    through: str,
+    step_id: str = "",
+    gate: Sequence[Check] = (),
+    targets: tuple[Target, ...] = (),
+    atomic: bool = True,
+) -> ActionStep:
+    """Return the step that marks all *jobs* for removal and then waits for them together.
+
+    *gate* adds checks, and *targets* replaces the jobs as the objects whose identity is checked.
+    """
     act = []
     for job in jobs:
         act.append(Command(through, ("pvesr", "delete", job.id, *_OPTIONS[mode]), COMMAND_TIMEOUT))
@@ -215,20 +239,20 @@ def delete_step(jobs: Sequence[OldJob], mode: RemovalMode, *, through: str, step
             *(partial(_is_enabled_or_removed, job=job.id) for job in jobs if job.disabled),
         )
     last_copy_gate = (partial(last_copy.data_survives_job_removal, jobs=ids),) if mode is RemovalMode.DELETE else ()
-    return Step(
+    return ActionStep(
         id=step_id or f"delete/{ids[0]}",
         title=f"remove replication {'job' if len(ids) == 1 else 'jobs'} {listed(ids)}{_TITLE_SUFFIXES[mode]}",
         reads=READS,
         gate_reads=REPLICA_READS if mode is RemovalMode.DELETE else frozenset(),
-        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *last_copy_gate),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *last_copy_gate, *gate),
         continues_after_failure=True,
         act=tuple(act),
-        targets=tuple(target for job in ids for target in job_targets(job, Access.DISCARDS)),
+        targets=targets or tuple(target for job in ids for target in job_targets(job, Access.DISCARDS)),
         consequences=Consequences(deletes_replicas=ids) if mode is RemovalMode.DELETE else None,
         done=done,
         settled=(gone,),
         timeout=REMOVAL_TIMEOUT,
-        atomic=True,
+        atomic=atomic,
     )
 
 

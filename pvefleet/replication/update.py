@@ -13,9 +13,10 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.steps import Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
@@ -236,5 +237,6 @@ class EnableJob(_ChangeJob):
         if premise.before.disabled:
             place = JobPlace(self.job, premise.source, premise.target)
             gate = (partial(run_loses_no_data, copy=place, accepted=self.accepted),)
-            step = enable_step(self.job, through=premise.through, gate=gate, reads=REPLICA_READS)
-            yield Lane((replace(step, undo=disable_step(self.job, through=premise.through)),))
+            revert = Revert.on_undo(disable_step(self.job, through=premise.through))
+            step = enable_step(self.job, through=premise.through, gate=gate, reads=REPLICA_READS, revert=revert)
+            yield Lane((step,))

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster.verdict import is_blocked
 from pvefleet.core.advice import NextStep, suggest
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.volumes import VOLUMES
@@ -146,11 +144,8 @@ class ApplySnapshots(Procedure[Premise]):
         """Yield a lane for each guest: first the new snapshot, then the deletions."""
         pruned_vmids = [deletion.place.vmid for deletion in premise.pruned.going]
         pruning = dict(zip(pruned_vmids, self.prune.lanes(premise.pruned), strict=True))
-        blocked = dict(premise.held)
-        for place, lane in zip(premise.taken.guests, self.create.lanes(premise.taken), strict=True):
-            take, *others = lane.steps
-            if reason := blocked.get(place.vmid):
-                take = replace(take, gate=(partial(is_blocked, reason=reason),))
+        creations = self.create.guest_lanes(premise.taken, blocked=dict(premise.held))
+        for place, lane in zip(premise.taken.guests, creations, strict=True):
             prune_lane = pruning.pop(place.vmid, None)
-            yield Lane((take, *others, *(prune_lane.steps if prune_lane else ())), lane.uses)
+            yield Lane((*lane.steps, *(prune_lane.steps if prune_lane else ())), lane.uses)
         yield from pruning.values()

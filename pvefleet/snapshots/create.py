@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, ClassVar
 
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.runs.report import Details
-from pvefleet.cluster.verdict import is_blocked
+from pvefleet.cluster.verdict import Check, is_blocked
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import watch_queue
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.state_machine import Phase
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -169,13 +170,15 @@ class CreateSnapshots(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane of one step for each guest."""
-        limits, obstacles = self._limits(premise), dict(premise.obstacles)
+        return self.guest_lanes(premise, blocked={})
+
+    def guest_lanes(self, premise: Premise, *, blocked: Mapping[int, str]) -> Iterator[Lane]:
+        """Yield the lanes. *blocked* has further guests that get no snapshot, each with the reason."""
+        limits, obstacles = self._limits(premise), {**dict(premise.obstacles), **blocked}
         # A group is snapshotted completely or not at all.
         group_blocker = next((f"{vmid}: {reason}" for vmid, reason in premise.obstacles), "") if self.group else ""
         for place in premise.guests:
-            step = self._snapshot_step(place, premise)
-            if reason := obstacles.get(place.vmid, group_blocker):
-                step = replace(step, gate=(partial(is_blocked, reason=reason),))
+            step = self._snapshot_step(place, premise, blocked=obstacles.get(place.vmid, group_blocker))
             yield place.lane((step,), limits)
 
     def run_details(self, outcome: Outcome[Premise]) -> Details:
@@ -196,7 +199,7 @@ class CreateSnapshots(Procedure[Premise]):
     def _limits(self, premise: Premise) -> Limits:
         return Limits(len(premise.guests), len(premise.guests)) if self.group else self.limits
 
-    def _snapshot_step(self, place: PlacedGuest, premise: Premise) -> Step:
+    def _snapshot_step(self, place: PlacedGuest, premise: Premise, *, blocked: str) -> ActionStep:
         node, vmid, name = place.node, place.vmid, premise.name
         together = premise.guests if self.group else (place,)
         ram = vmid in premise.with_ram
@@ -204,17 +207,18 @@ class CreateSnapshots(Procedure[Premise]):
             *(("--description", self.description) if self.description else ()),
             *(("--vmstate", "1") if ram else ()),
         ]
-        return Step(
+        gate: tuple[Check, ...] = (
+            *(partial(guest_marks.is_free_to_change, node=member.node, vmid=member.vmid) for member in together),
+            partial(detached.is_not_running, node=node, task=place.task),
+            partial(guest_marks.has_no_incomplete_snapshot, node=node, vmid=vmid, name=name),
+        )
+        return ActionStep(
             id=f"create/{vmid}",
             title=f"take snapshot {name} of {place.label}{' with RAM' if ram else ''}",
             reads=READS,
             # The task checks the guest's lock again on the node, and starts only when its turn in the queue comes.
             allow_cached_facts=True,
-            gate=(
-                *(partial(guest_marks.is_free_to_change, node=member.node, vmid=member.vmid) for member in together),
-                partial(detached.is_not_running, node=node, task=place.task),
-                partial(guest_marks.has_no_incomplete_snapshot, node=node, vmid=vmid, name=name),
-            ),
+            gate=(partial(is_blocked, reason=blocked),) if blocked else gate,
             gate_timeout=self.wait,
             act=(queue_snapshot(place, name, options, max_parallel=self._limits(premise).node),),
             targets=(Target(vmid, task="snapshot"),),

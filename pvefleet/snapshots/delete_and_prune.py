@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from typing import ClassVar
@@ -20,8 +20,9 @@ from pvefleet.core.formatting import count, listed, named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.commands import Command
 from pvefleet.engine.detached import watch_queue
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, OnResume
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.base import QUORUM
@@ -31,7 +32,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.transfers import TransferKind
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import Reads, Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
@@ -205,8 +206,13 @@ class _Deletion(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest: the replication jobs that must run first, then one deletion after another."""
         for deletion in premise.going:
-            steps = tuple(deletion_steps(deletion, wait=self.wait, max_parallel=self.limits.node))
+            gate_for = partial(self._further_gate, deletion)
+            steps = tuple(deletion_steps(deletion, wait=self.wait, max_parallel=self.limits.node, gate_for=gate_for))
             yield deletion.place.lane(steps, self.limits)
+
+    def _further_gate(self, deletion: GuestDeletions, name: str) -> tuple[Check, ...]:  # noqa: ARG002
+        """Return the checks that the deletion of the snapshot *name* needs besides those of every deletion."""
+        return ()
 
     def _selection(self, facts: ClusterFacts) -> _Selection:
         """Return the selection. It is cached, because findings and premise both need it for up to 100,000 snapshots."""
@@ -314,14 +320,9 @@ class PruneSnapshots(_Deletion):
         coming = self.coming if takes else ""
         return delete_checks.snapshots_to_prune(facts, guest, self.series, self.keep, now=self.now, coming=coming)
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Add the gate that each snapshot may still be pruned, because the others may be deleted meanwhile."""
-        for deletion, lane in zip(premise.going, _Deletion.lanes(self, premise), strict=True):
-            check = partial(may_still_be_pruned, planned=deletion, series=self.series)
-            names = () if deletion.unchecked else deletion.names
-            gates = {f"delete/{deletion.place.vmid}/{name}": (partial(check, name=name),) for name in names}
-            steps = (replace(step, gate=(*step.gate, *gates.get(step.id, ()))) for step in lane.steps)
-            yield replace(lane, steps=tuple(steps))
+    def _further_gate(self, deletion: GuestDeletions, name: str) -> tuple[Check, ...]:
+        """Check that the snapshot may still be pruned, because the others may be deleted meanwhile."""
+        return (partial(may_still_be_pruned, planned=deletion, series=self.series, name=name),)
 
 
 def may_still_be_pruned(facts: ClusterFacts, *, planned: GuestDeletions, series: Series, name: str) -> Verdict:
@@ -383,25 +384,41 @@ def plan_deletions(
     )
 
 
-def deletion_steps(planned: GuestDeletions, *, wait: float, max_parallel: int) -> Iterator[Step]:
+def deletion_steps(
+    planned: GuestDeletions,
+    *,
+    wait: float,
+    max_parallel: int,
+    gate_for: Callable[[str], tuple[Check, ...]] | None = None,
+    job_prefix: str = "",
+) -> Iterator[ActionStep]:
     """Yield the steps for one guest: the replication jobs that must run first, then one deletion after another.
 
     *wait* is the time in seconds to wait for the guest. *max_parallel* limits the concurrent tasks on the guest's node.
+    *gate_for* returns further checks for a snapshot's name. The IDs of the jobs' steps start with *job_prefix*.
     """
-    yield from map(replication_step, planned.jobs)
+    for job in planned.jobs:
+        yield replication_step(job, id_prefix=job_prefix)
     for name in planned.names:
-        step = deletion_step(
-            planned.place, name, force=name in planned.forced, jobs=planned.ready, wait=wait, max_parallel=max_parallel
+        gate: list[Check] = []
+        rechecked = tuple(snapshot for deleted, snapshot in planned.recheck if deleted == name)
+        if rechecked:
+            gate.append(partial(references.snapshots_are_unreferenced, node=planned.place.node, snapshots=rechecked))
+        if gate_for:
+            gate += gate_for(name)
+        yield deletion_step(
+            planned.place,
+            name,
+            force=name in planned.forced,
+            jobs=planned.ready,
+            wait=wait,
+            max_parallel=max_parallel,
+            gate=gate,
+            gate_reads=frozenset({ZFS_REFERENCES} if rechecked else ()),
+            blocked=planned.unchecked,
         )
-        if planned.unchecked:
-            step = replace(step, gate=(partial(is_blocked, reason=planned.unchecked),))
-        elif snapshots := tuple(snapshot for deleted, snapshot in planned.recheck if deleted == name):
-            released = partial(references.snapshots_are_unreferenced, node=planned.place.node, snapshots=snapshots)
-            step = replace(step, gate=(*step.gate, released), gate_reads=frozenset({ZFS_REFERENCES}))
-        yield step
     for name, reason in planned.held:
-        step = deletion_step(planned.place, name, wait=0.0, max_parallel=max_parallel)
-        yield replace(step, gate=(partial(is_blocked, reason=reason),))
+        yield deletion_step(planned.place, name, wait=0.0, max_parallel=max_parallel, blocked=reason)
 
 
 def job_to_run(facts: ClusterFacts, place: JobPlace) -> JobToRun:
@@ -411,37 +428,49 @@ def job_to_run(facts: ClusterFacts, place: JobPlace) -> JobToRun:
     return JobToRun(place, since, run_checks.run_timeout(view, place))
 
 
-def replication_step(job: JobToRun) -> Step:
+def replication_step(job: JobToRun, *, id_prefix: str = "") -> ActionStep:
     """Return a step that runs the job, unless every disk has the snapshot of the job's last successful run."""
-    step = run_job_step(job.place, since=job.since, timeout=job.within)
-    return replace(
-        step,
-        reads=step.reads | {ZFS, GUEST_CONFIGS},
-        done=(partial(snapshot_disks.job_has_replicated, place=job.place),),
-        settled=step.done,
+    return run_job_step(
+        job.place,
+        since=job.since,
+        timeout=job.within,
+        id_prefix=id_prefix,
+        needed_for=partial(snapshot_disks.job_has_replicated, place=job.place),
+        reads=frozenset({ZFS, GUEST_CONFIGS}),
     )
 
 
 def deletion_step(
-    place: PlacedGuest, name: str, *, force: bool = False, jobs: Sequence[str] = (), wait: float, max_parallel: int
-) -> Step:
+    place: PlacedGuest,
+    name: str,
+    *,
+    force: bool = False,
+    jobs: Sequence[str] = (),
+    wait: float,
+    max_parallel: int,
+    gate: Sequence[Check] = (),
+    gate_reads: Reads = frozenset(),
+    blocked: str = "",
+) -> ActionStep:
     """Return a step that deletes a snapshot. *force* bypasses Proxmox VE's checks.
 
-    *jobs* are the IDs of replication jobs to run if Proxmox VE requires that before the deletion.
+    *jobs* are the IDs of replication jobs to run if Proxmox VE requires that before the deletion. *gate* adds checks.
+    *blocked* is the reason why the plan must keep the snapshot: the step is then refused.
     """
     node, vmid = place.node, place.vmid
-    gate, unlock_command = _gate_and_unlock(place, force=force)
-    return Step(
+    own_gate, unlock_command = _gate_and_unlock(place, force=force)
+    return ActionStep(
         id=f"delete/{vmid}/{name}",
         title=f"{'force-delete' if force else 'delete'} snapshot {name} of {place.label}",
         reads=READS,
         # Locks and tasks are checked again on the node, and the task starts only when its turn in the queue comes.
         allow_cached_facts=True,
-        gate=gate,
+        gate_reads=gate_reads,
+        gate=(partial(is_blocked, reason=blocked),) if blocked else (*own_gate, *gate),
         gate_timeout=wait,
         act=(unlock_command, queue_deletion(place, name, force=force, jobs=jobs, max_parallel=max_parallel)),
         targets=(Target(vmid, task="delsnapshot"), Target(vmid, Access.DISCARDS, snapshot=name)),
-        independent=True,
+        on_resume=OnResume.REPORT,
         done=(partial(guest_marks.lacks_snapshot, node=node, vmid=vmid, name=name),),
         settled=(
             partial(

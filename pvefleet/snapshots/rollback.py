@@ -22,9 +22,10 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED, UNLIMITED, Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, OnResume
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -61,7 +62,7 @@ from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.pending_imports import blocking_import_findings, with_import_gate
 from pvefleet.guests.steps.provider_gate import with_provider_gate
-from pvefleet.guests.steps.start_stop import stop_step
+from pvefleet.guests.steps.start_stop import hard_stop_step
 from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.thin_pools import unwritable_pool_findings
 from pvefleet.ha import crm_commands, release_guests
@@ -228,22 +229,20 @@ class RollbackGuest(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: delete newer snapshots, roll back, then replicate. HA ignores the guest meanwhile."""
         place = premise.place
-        steps = list(deletion_steps(premise.newer, wait=self.wait, max_parallel=1))
         # The same job may run both before and after the rollback, and step IDs must be unique.
-        steps = [replace(step, id=f"before/{step.id}") if step.id.startswith("run/") else step for step in steps]
+        steps = list(deletion_steps(premise.newer, wait=self.wait, max_parallel=1, job_prefix="before/"))
         if premise.stops_first:
-            steps.insert(len(premise.newer.jobs), _hard_stop_step(place))
-        steps += [
-            with_import_gate(_with_reference_gate(self._roll_back(premise), premise), (place.node, place.vmid)),
-            *(replication_step(job) for job in premise.jobs),
-        ]
+            writable = partial(cluster_health.is_pmxcfs_writable, node=place.node)
+            steps.insert(len(premise.newer.jobs), hard_stop_step(place, gate=(writable,)))
+        roll_back = with_import_gate(_with_reference_gate(self._roll_back(premise), premise), (place.node, place.vmid))
+        steps += [roll_back, *map(replication_step, premise.jobs)]
         first, *others = release_guests.with_resource_ignored(
             steps, sid=sid_of(place), state=premise.wanted, through=place.node, errored_resources=premise.given_up
         )
         # Wait for the guest before HA starts to ignore it, not afterwards.
-        free = self._is_free(premise)
-        first = replace(first, gate=(*first.gate, free), gate_reads=first.gate_reads | READS, gate_timeout=self.wait)
-        if not first.id.startswith("rollback/"):
+        is_rollback = first is roll_back
+        first = first.with_gate(self._is_free(premise), reads=READS, timeout=self.wait)
+        if not is_rollback:
             first = _with_reference_gate(first, premise)
         yield Lane((first, *others, *guest_state.verification_step(premise.promises)))
 
@@ -268,13 +267,13 @@ class RollbackGuest(Procedure[Premise]):
         place, task = premise.place, self._task(premise.place)
         return partial(is_free_to_roll_back, node=place.node, vmid=place.vmid, task=task, repeats=premise.repeats)
 
-    def _roll_back(self, premise: Premise) -> Step:
+    def _roll_back(self, premise: Premise) -> ActionStep:
         place = premise.place
         node, vmid, task = place.node, place.vmid, self._task(place)
         argv = (PROGRAMS[place.type], "rollback", str(vmid), self.snapshot, *(("--start", "1") if self.start else ()))
         probe_note = "test that /etc/pve is writable, and stop if it is not"
         probe = ("/bin/sh", "-c", _PROBE, "pvefleet-probe", str(vmid))
-        return Step(
+        return ActionStep(
             id=f"rollback/{vmid}",
             title=f"roll back {place.label} to snapshot {self.snapshot}",
             reads=READS,
@@ -295,7 +294,7 @@ class RollbackGuest(Procedure[Premise]):
                 Target(vmid, Access.CREATES),
             ),
             diagnosis=guest_diagnosis((vmid,), self._obstacles),
-            trust_journal=True,
+            on_resume=OnResume.TRUST_JOURNAL,
             done=(partial(rollback_succeeded, node=node, vmid=vmid, task=task),),
             settled=(
                 partial(guest_marks.is_unlocked, node=node, vmid=vmid),
@@ -323,18 +322,12 @@ def _during_deletions(facts: ClusterFacts, guest: Guest, names: Sequence[str]) -
     return replace(guest, state=GuestState.STOPPED) if must_stop else guest
 
 
-def _hard_stop_step(place: PlacedGuest) -> Step:
-    writable = partial(cluster_health.is_pmxcfs_writable, node=place.node)
-    step = stop_step({place: 0}, id=f"stop/{place.vmid}", title=f"stop {place.label}", gate=(writable,))
-    return replace(step, act=(place.command("stop", max_parallel=1),), targets=(Target(place.vmid, Access.DISCARDS),))
-
-
-def _with_reference_gate(step: Step, premise: Premise) -> Step:
+def _with_reference_gate(step: ActionStep, premise: Premise) -> ActionStep:
     """Make *step* wait for a running ``zfs send``, and refuse bookmarks, holds and clones made since the plan."""
     if not premise.points:
         return step
     check = partial(references.has_no_newer_references, node=premise.place.node, points=premise.points)
-    return replace(step, gate=(*step.gate, check), gate_reads=step.gate_reads | {ZFS_REFERENCES})
+    return step.with_gate(check, reads={ZFS_REFERENCES})
 
 
 def _promises(facts: ClusterFacts, after_rollback: GuestPromise, requested_state: str) -> tuple[GuestPromise, ...]:

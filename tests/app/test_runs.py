@@ -27,6 +27,7 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header
+from pvefleet.engine.lanes import actions_of
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC
@@ -222,7 +223,7 @@ def test_run_clean_after_an_authkey_change_releases_the_lease_and_lists_unrevert
     premise = replace(RESTART.premise(World(2).facts(COROSYNC, HA)), disarms="pve01")
     fingerprint = ClusterFingerprint("b" * 64)
     header = replace(HEADER, fingerprint=fingerprint, premise=json.dumps(encode(premise)))
-    disarms = next(step for lane in RESTART.lanes(premise) for step in lane.steps if step.restored_by)
+    disarms = next(step for step in actions_of(RESTART.lanes(premise)) if step.restored_by)
     for name in NAMES:
         write_journal_header(tmp_path / name / "runs", header)
         intent = Entry(1, 1, "2026-11-21T03:21:04Z", disarms.id, Phase.INTENT)

@@ -14,7 +14,7 @@ import pytest
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.corosync.refresh_node import RefreshNode, RefreshPremise
 from pvefleet.engine import journal_copies, planning, runs
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.lanes import Lane
 from tests.support import kill_sweep
 from tests.support.gates import check_name
 from tests.support.in_memory.programs.corosync import publish_conf

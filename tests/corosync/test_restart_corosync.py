@@ -13,8 +13,8 @@ from pvefleet.core.errors import Refused, Superseded, UsageError
 from pvefleet.corosync.restart_corosync import RestartCorosync, RestartPremise
 from pvefleet.engine import journal_copies, lease, planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.poller import Poller
-from pvefleet.engine.steps import Lane
 from tests.support import interrupted_runs, kill_sweep
 from tests.support.in_memory.call import Call
 from tests.support.in_memory.node import NOW, WorldNode

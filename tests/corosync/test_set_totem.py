@@ -19,7 +19,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.write_conf import ConfChangePremise
 from pvefleet.engine import runs
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.lanes import Lane
 from pvefleet.facts.quorum import fallback
 from tests.support import interrupted_runs, kill_sweep
 from tests.support.conf_stage import make_conf_stage

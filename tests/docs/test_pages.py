@@ -6,8 +6,9 @@ import re
 import shlex
 import sys
 from collections.abc import Iterator
+from dataclasses import fields
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 from urllib.parse import urlsplit
 
 import pytest
@@ -22,8 +23,9 @@ from lab.cli import ns as lab
 from pvefleet.app.program import NodeProgram
 from pvefleet.app.ssh_program import SshProgram
 from pvefleet.core import advice
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import OnResume, Step
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from tests.support.outcomes import advice_after_success
@@ -190,7 +192,9 @@ def test_example_in_the_procedures_guide_suggests_a_command() -> None:
 
 def test_procedures_guide_names_every_member_of_the_interface() -> None:
     page = (ROOT / "docs/procedures.md").read_text()
-    members = {name for kind in (Procedure, Step) for name in (*vars(kind), *kind.__annotations__)}
+    members = {name for name in (*vars(Procedure), *Procedure.__annotations__)}
+    members |= {field.name for kind in (*get_args(Step), Lane) for field in fields(kind)}
+    members |= {policy.name for policy in OnResume}
     members |= Traits.__annotations__.keys()
 
     assert sorted(name for name in members if not name.startswith("_") and f"`{name}`" not in page) == []

@@ -9,6 +9,7 @@ import pytest
 
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.state_machine import (
     Act,
     Failed,
@@ -22,7 +23,7 @@ from pvefleet.engine.state_machine import (
     Stopped,
     drive_lane,
 )
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, DecisionStep, Revert, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
@@ -32,20 +33,26 @@ from tests.support.in_memory.world import World
 FACTS = ClusterFacts("lab", "2026-11-21T03:21:04Z", ())
 
 
-def step(name: str, *, gate: bool = True, done: bool = False, restored_by: str = "") -> Step:
-    def check(holds: bool, why: str) -> Any:
-        return lambda _facts: MET if holds else unmet(why)
+def check(holds: bool, why: str = "") -> Any:
+    return lambda _facts: MET if holds else unmet(why)
 
-    return Step(
+
+def step(name: str, *, gate: bool = True, done: bool = False, restored_by: ActionStep | None = None) -> ActionStep:
+    return ActionStep(
         id=name,
         title=f"do {name}",
         gate=(check(gate, "the gate is shut"),),
-        act=(),
+        act=(Command("pve01", ("qm", "delsnapshot", "100", name), 5.0),),
         done=(check(done, "not done"),),
-        settled=(check(True, ""),),
+        settled=(check(True),),
         timeout=1.0,
-        restored_by=restored_by,
+        revert=Revert.in_lane(restored_by) if restored_by else None,
     )
+
+
+def verification(name: str, *, gate: bool = True, done: bool = False) -> VerificationStep:
+    gates, checks = (check(gate, "the gate is shut"),), (check(done, "not done"),)
+    return VerificationStep(id=name, title=f"verify {name}", gate=gates, done=checks, timeout=1.0)
 
 
 def run_lane(lane: Lane, history: History, answers: dict[type, list[Any]]) -> tuple[list[str], Stopped | None]:
@@ -193,7 +200,7 @@ def test_commands_that_were_not_run_stop_the_lane(answer: NotRun, phase: Phase) 
 
 
 def test_resume_does_not_reapply_a_temporary_setting_once_its_restore_has_started() -> None:
-    lane = Lane((step("disarm", restored_by="arm"), step("work", done=True), step("arm")))
+    lane = Lane((step("disarm", restored_by=step("arm")), step("work", done=True), step("arm")))
 
     before, _ = run_lane(lane, History(), {})
     after, _ = run_lane(lane, History(in_progress=frozenset({"arm"}), acted=frozenset({"disarm", "arm"})), {})
@@ -226,16 +233,14 @@ def test_a_failed_command_is_reported_only_if_the_step_misses_its_goal() -> None
 def test_resume_verifies_completed_checks_in_one_poll_and_does_not_repeat_them() -> None:
     ended = History(acted=frozenset("abc"), ended=frozenset("abc"))
 
-    trace, stopped = run_lane(Lane((*(step(name, done=True) for name in "abc"), step("d"))), ended, {})
+    trace, stopped = run_lane(Lane((*(verification(name, done=True) for name in "abc"), step("d"))), ended, {})
 
     assert trace == ["a Observe", "d Observe", "d Act", "d Settle", "d done"]
     assert stopped is None
 
 
 def test_a_finished_step_never_acts_again_even_if_its_effect_is_gone() -> None:
-    finished = replace(step("a"), act=(Command("pve01", ("qm", "delsnapshot", "100", "old"), 5.0),))
-
-    trace, _ = run_lane(Lane((finished, step("b", done=True))), History(ended=frozenset("a")), {})
+    trace, _ = run_lane(Lane((step("a"), step("b", done=True))), History(ended=frozenset("a")), {})
 
     assert trace == ["b Observe", "b already"]
 
@@ -252,12 +257,31 @@ def test_a_failed_data_check_skips_a_step_unless_its_gate_fails_too(gate: bool, 
 def test_resume_waits_again_for_a_completed_check_that_no_longer_passes() -> None:
     ended = History(acted=frozenset("ab"), ended=frozenset("ab"))
 
-    trace, _ = run_lane(Lane((step("a"), step("b", done=True))), ended, {})
-    _, stopped = run_lane(Lane((step("a", gate=False),)), ended, {})
+    trace, _ = run_lane(Lane((verification("a"), verification("b", done=True))), ended, {})
+    _, stopped = run_lane(Lane((verification("a", gate=False),)), ended, {})
 
     assert trace == ["a Observe", "a Observe", "a Act", "a Settle", "a done", "b Observe"]
     assert stopped is not None
     assert stopped.phase is Phase.REFUSED
+
+
+@pytest.mark.parametrize(
+    ("skips", "history", "result"),
+    [
+        (True, History(), ["d Observe", "d skipped", "a skipped", "b Observe", "b already"]),
+        (False, History(), ["d Observe", "d already", "a Observe", "a already", "b Observe", "b already"]),
+        (False, History(ended=frozenset("d"), skipped=frozenset("d")), ["a skipped", "b Observe", "b already"]),
+        (True, History(ended=frozenset("d")), ["a Observe", "a already", "b Observe", "b already"]),
+    ],
+)
+def test_a_decision_skips_only_its_own_steps_and_is_not_made_again(
+    skips: bool, history: History, result: list[str]
+) -> None:
+    decision = DecisionStep(id="d", title="decide", skip_if=check(skips), skips=("a",))
+
+    trace, _ = run_lane(Lane((decision, step("a", done=True), step("b", done=True))), history, {})
+
+    assert trace == result
 
 
 def test_first_unmet_reports_a_permanent_failure_before_a_pending_condition() -> None:

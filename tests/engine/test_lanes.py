@@ -19,9 +19,10 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import MAX_KEPT_RUNS
 from pvefleet.engine.journal import Entry
+from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.state_machine import Phase
-from pvefleet.engine.steps import Lane, Step, Use
+from pvefleet.engine.steps import ActionStep, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from tests.support.in_memory.call import Call
@@ -125,7 +126,7 @@ class Pack(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         for number in range(self.count):
             crate = f"crate{number}"
-            step = Step(
+            step = ActionStep(
                 id=f"pack/{crate}",
                 title=f"pack {crate}",
                 gate=(partial(self.crates.is_free, crate=crate),),
@@ -156,7 +157,7 @@ class PackThenVerify(Pack):
         for number, lane in enumerate(Pack.lanes(self, premise)):
             yield replace(lane, uses=(Use(f"lane:{number}"),), queued=True)
         packed = partial(self.crates.is_packed, crate="crate0")
-        step = Step(id="verify", title="verify crate0", gate=(), act=(), done=(packed,), timeout=30.0)
+        step = VerificationStep(id="verify", title="verify crate0", done=(packed,), timeout=30.0)
         yield Lane((step,), tuple(Use(f"lane:{number}") for number in range(self.awaited)))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
@@ -16,8 +16,9 @@ from pvefleet.core.errors import ExitCode, LocalFailure
 from pvefleet.core.finding import Finding
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert, Step, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from tests.support.in_memory.stage import Stage
@@ -39,20 +40,18 @@ def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: 
     stage.ignore("^systemctl start")
 
     def build_step(name: str) -> Step:
+        kind = name.partition("-")[0]
+        has_commands = kind not in ("check", "verify")
+
         def is_done(_facts: ClusterFacts) -> Verdict:
-            ran = not step.act or ("pve01", f"systemctl start {name}") in stage.commands_run
+            ran = not has_commands or ("pve01", f"systemctl start {name}") in stage.commands_run
             return MET if ran and "fails" not in name else failed_permanently(f"{name} has no effect")
 
-        command = Command("pve01", ("systemctl", "start", name), 5.0)
-        step = Step(id=name, title=name, gate=(), act=(command,), done=(is_done,), timeout=5.0)
-        match name.partition("-")[0]:
-            case "check":
-                step = replace(step, act=())
-            case "verify":
-                step = replace(step, act=(), verifies=True)
-            case "temporary":
-                step = replace(step, restored_by="restore")
-        return step
+        if not has_commands:
+            return VerificationStep(id=name, title=name, done=(is_done,), timeout=5.0, closes_run=kind == "verify")
+        act = (Command("pve01", ("systemctl", "start", name), 5.0),)
+        revert = Revert.in_lane(build_step("restore")) if kind == "temporary" else None
+        return ActionStep(id=name, title=name, gate=(), act=act, done=(is_done,), timeout=5.0, revert=revert)
 
     @dataclass(frozen=True, slots=True)
     class Scripted(Procedure[NoPremise]):

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from pvefleet.cluster.verdict import MET
 from pvefleet.engine.journal import Entry
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.run_report import reported_steps
 from pvefleet.engine.state_machine import Phase
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import VerificationStep
 
-CLEAR = Step(id="clear", title="clear what is left", gate=(), act=(), done=(), timeout=1.0, is_cleanup=True)
-JOIN = Step(id="join", title="join", gate=(), act=(), done=(), timeout=1.0)
+CLEAR = VerificationStep(
+    id="clear", title="clear what is left", done=(lambda _: MET,), timeout=1.0, hidden_if_done=True
+)
+JOIN = VerificationStep(id="join", title="join", done=(lambda _: MET,), timeout=1.0)
 
 
 def reported_ids(phase: str) -> list[str]:

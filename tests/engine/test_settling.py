@@ -6,12 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cluster.verdict import unmet
+from pvefleet.cluster.verdict import MET, unmet
+from pvefleet.engine.commands import Command
 from pvefleet.engine.settling import Settling
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep
 from tests.support.in_memory.world import World
 
-STEP = Step(id="a", title="a", gate=(), act=(), done=(), timeout=100.0)
+STEP = ActionStep(
+    id="a", title="a", gate=(), act=(Command("pve01", ("true",), 5.0),), done=(lambda _: MET,), timeout=100.0
+)
 
 
 @pytest.mark.parametrize(

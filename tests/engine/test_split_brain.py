@@ -12,6 +12,7 @@ from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown, plan_e
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.lanes import actions_of
 from pvefleet.engine.split_brain import SplitBrainWatch
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.findings.quorum import SPLIT_BRAIN
@@ -119,7 +120,7 @@ def test_the_emergency_shutdown_covers_both_sides(tmp_path: Path) -> None:
 
     assert planned.report.refusals == ()
     assert SPLIT_BRAIN not in {finding.code for finding in planned.report.findings}
-    assert {command.node for step in planned.lanes[0].steps for command in step.act} == set(stage.world.nodes)
+    assert {command.node for step in actions_of(planned.lanes) for command in step.act} == set(stage.world.nodes)
 
 
 def test_the_split_brain_runbook_needs_no_change_that_the_engine_refuses() -> None:

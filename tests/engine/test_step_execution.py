@@ -8,15 +8,17 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.cluster.verdict import MET
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.node import Node
 from pvefleet.engine import lease, runs, step_execution
 from pvefleet.engine.commands import Command
 from pvefleet.engine.journal import Entry
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.state_machine import Failed, NotRun
 from pvefleet.engine.step_execution import StepExecution
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep
 from tests.gates.scenarios import SCENARIOS
 from tests.support.in_memory.call import Call, Interrupted
 from tests.support.in_memory.stage import Stage
@@ -42,7 +44,9 @@ def execute_step(stage: Stage, *, parallel: bool, continues: bool = False) -> tu
 
     reachable = [site.nodes[name] for name in ("pve01", "pve02") if not stage.world[name].unreachable]
     lease.take(LEASE, reachable, on_nodes, quorate=())
-    step = Step(id="restart", title="restart", gate=(), act=COMMANDS, done=(), timeout=1.0, parallel=parallel)
+    step = ActionStep(
+        id="restart", title="restart", gate=(), act=COMMANDS, done=(lambda _: MET,), timeout=1.0, parallel=parallel
+    )
     step = replace(step, continues_after_failure=continues)
     execution = StepExecution(
         step, Entry(1, 1, "2026-11-21T03:21:05Z", "restart", "intent"), step_execution.command_batches(step)

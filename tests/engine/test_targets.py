@@ -9,11 +9,12 @@ import pytest
 
 from parsers import guest_conf
 from pvefleet.cluster.guest_identity import identity_of, is_same_guest
-from pvefleet.cluster.verdict import first_unmet
+from pvefleet.cluster.verdict import MET, first_unmet
 from pvefleet.engine.commands import Command
 from pvefleet.engine.identity_gates import ExpectedObjects, with_identity_gates
+from pvefleet.engine.lanes import Lane, steps_and_undo_steps
 from pvefleet.engine.object_states import observe_objects, targets_of
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, OnResume, VerificationStep, actions_in
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from tests.gates.capture import check_name
@@ -37,7 +38,7 @@ WITHOUT_TARGETS = ("rule/", "suspend/", "restore/pve", "test/", "arm/")
 def test_every_step_declares_its_targets_and_repeats_only_temporary_settings(tmp_path: Path, name: str) -> None:
     scenario = SCENARIOS[name]
     lanes = scenario.plan(scenario.make_stage(tmp_path)).lanes
-    steps = [part for lane in lanes for step in lane.steps for part in (step, step.undo) if part]
+    steps = actions_in(steps_and_undo_steps(lanes))
 
     for step in steps:
         commands = "\n".join(command.shown for command in step.act)
@@ -50,8 +51,8 @@ def test_every_step_declares_its_targets_and_repeats_only_temporary_settings(tmp
         if "pvesr enable" in commands:
             assert DATA_CHECKS & set(map(check_name, step.gate + step.data_checks)), step.id
         # A timer on the node reverts a network configuration that is not confirmed.
-        if step.repeatable and not step.id.startswith("network/"):
-            assert step.restored_by or step.temporary, step.id
+        if step.on_resume is OnResume.REPEAT and not step.id.startswith("network/"):
+            assert step.revert, step.id
 
 
 VM = "name: web\nmeta: creation-qemu=10.0.2,ctime=1700000000\nsmbios1: uuid=aa11\nnet0: virtio=BC:24:11:00:00:01\n"
@@ -84,7 +85,7 @@ def test_a_missing_guest_is_expected_to_stay_missing_only_until_a_step_creates_i
     access: Access, recorded: set[str]
 ) -> None:
     """``node.restore`` releases guests that do not exist before it has restored /etc/pve."""
-    step = Step(id="one", title="one", gate=(), act=(), done=(), timeout=1.0, targets=(Target(100, access),))
+    step = VerificationStep(id="one", title="one", done=(lambda _: MET,), timeout=1.0, targets=(Target(100, access),))
 
     seen = observe_objects(World().facts(GUEST_CONFIGS), targets_of([step]))
 
@@ -96,7 +97,9 @@ def test_a_step_does_not_act_on_a_guest_whose_identity_could_not_be_read(reverts
     world = World()
     world.vm(100, "pve01", VM)
     start = Command("pve01", ("qm", "start", "100"), 5.0)
-    step = Step(id="start", title="start", gate=(), act=(start,), done=(), timeout=1.0, targets=(Target(100),))
+    step = ActionStep(
+        id="start", title="start", gate=(), act=(start,), done=(lambda _: MET,), timeout=1.0, targets=(Target(100),)
+    )
     readable = world.facts(GUEST_CONFIGS)
     expected = ExpectedObjects(dict(observe_objects(readable, targets_of([step])).objects))
     (lane,) = with_identity_gates([Lane((step,))], expected, reverts=reverts)

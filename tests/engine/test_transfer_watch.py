@@ -15,7 +15,7 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.commands import UNLIMITED
 from pvefleet.engine.settling import wait_state
 from pvefleet.engine.state_machine import Settle
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import VerificationStep
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers, TransferWatch, migrations_from
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS, TransferKind
@@ -35,10 +35,14 @@ from tests.support.transfers import migration_answer
 
 def wait(answer: Callable[[int], tuple[int, str, str]]) -> tuple[int | None, str]:
     """Poll every ten minutes for five hours. Return the minute of the timeout, if any, and the last message."""
-    step = Step(
-        id="a", title="", gate=(), act=(), done=(), timeout=STALL_SECONDS, transfers=migrations_from("pve02", 100)
+    step = VerificationStep(
+        id="a",
+        title="",
+        done=(lambda _: unmet("waiting"),),
+        timeout=STALL_SECONDS,
+        transfers=migrations_from("pve02", 100),
     )
-    world, settling = World(2), wait_state(Settle(step, (lambda _: unmet("waiting"),)), 0.0)
+    world, settling = World(2), wait_state(Settle(step, step.timeout), 0.0)
     assert settling is not None
     for minute in range(0, 301, 10):
         world["pve02"].overrides["transfers"] = answer(minute)

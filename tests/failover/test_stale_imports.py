@@ -10,7 +10,8 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import runs
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import is_hidden_if_done
 from pvefleet.failover.procedure import Failover, Premise
 from tests.support.failover_stage import stage_with_dead_node
 from tests.support.failover_world import make_failover_world
@@ -150,7 +151,7 @@ class OlderFailover(Failover):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         for lane in Failover.lanes(self, premise):
-            yield replace(lane, steps=tuple(step for step in lane.steps if not step.is_cleanup))
+            yield replace(lane, steps=tuple(step for step in lane.steps if not is_hidden_if_done(step)))
 
 
 def interrupt_older_run(stage: Stage, *, after: str) -> None:

@@ -10,14 +10,15 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from pvefleet.cluster.verdict import Check, first_unmet
+from pvefleet.cluster.verdict import Check
 from pvefleet.core.evidence import Proof
 from pvefleet.engine import journal_copies, planning, runs, scheduler
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.journal import last_epoch
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.state_machine import Act, Effect, History, Observe, Record, drive_lane
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, DecisionStep, Step, actions_in
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.memberships import EVIDENCE
@@ -121,7 +122,7 @@ class Gate:
             fault(state)
         facts = state.poll(self.step)
         found = {name: verdict.why for name, check in self.checks.items() if not (verdict := check(facts)).met}
-        if self.step.skip_if is None and first_unmet(self.step.done, facts).met:
+        if not isinstance(self.step, DecisionStep) and self.step.is_done(facts):
             found[DONE] = "the step is already done"
         return found
 
@@ -149,7 +150,7 @@ def capture_gates(scenario: Scenario, directory: Path) -> Iterator[Gate]:
     with patch.object(runs, "_replan", return_value=plan):
         before, after = _capture(stage, partial(runs.start, plan, context, RUN, confirmed=plan.report.confirmation))
     final = State.copy_from(stage)
-    undone = _undo(plan, stage) if any(step.undo and step.undo.remedy for step in steps) else {}
+    undone = _undo(plan, stage) if any(step.undo and step.undo.remedy for step in actions_in(steps)) else {}
     built_at = trace_lanes(plan).step_lines
     for step in steps:
         for prefix, gated in _gated_parts(step):
@@ -160,6 +161,9 @@ def capture_gates(scenario: Scenario, directory: Path) -> Iterator[Gate]:
 
 def _gated_parts(step: Step) -> Iterator[tuple[str, Step]]:
     """Yield the step, its undo step and their remedies as steps, each with the prefix of its name."""
+    if not isinstance(step, ActionStep):
+        yield "", step
+        return
     for prefix, part in (("", step), ("undo:", step.undo)):
         if part:
             yield prefix, part

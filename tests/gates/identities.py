@@ -7,8 +7,9 @@ from dataclasses import replace
 
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets, with_identity_gates
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.object_states import ObjectState, sections_for, state_of
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.steps import ActionStep
 from tests.gates.capture import Gate
 
 ANOTHER = ObjectState({"type": "another", "target": "another"})
@@ -16,7 +17,9 @@ ANOTHER = ObjectState({"type": "another", "target": "another"})
 
 def identity_problems(gate: Gate) -> Iterator[str]:
     """Yield each existing target on which the step would act although the plan saw another object of that name."""
-    step = replace(gate.step, gate=())
+    if not isinstance(gate.step, ActionStep):
+        return
+    step = replace(gate.step, gate=(), revert=None)
     for target in checked_targets(step):
         present = state_of(gate.state.poll(replace(step, gate_reads=sections_for((target,)))), step, target)
         (lane,) = with_identity_gates([Lane((step,))], ExpectedObjects({target.key: ANOTHER}), reverts=False)

@@ -13,17 +13,19 @@ from functools import cache
 from pathlib import Path
 from traceback import walk_stack
 from types import CodeType, FrameType
-from typing import Any
+from typing import Any, get_args
 
 import pvefleet
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.planning import Planned
 from pvefleet.engine.step_guard import with_step_guard
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import Step
 
 PRODUCT = Path(pvefleet.__file__).parent
-_NOT_GATES = frozenset({"done", "settled", "skip_if", "checks"})
+_NOT_GATES = frozenset({"done", "settled", "skip_if", "checks", "unless", "also", "give_up", "needed_for"})
 """Parameters that take checks for another purpose."""
 _EXTENDS_GATE = "extends a gate"
+_STEP_CONSTRUCTORS = frozenset(kind.__init__.__code__ for kind in get_args(Step))
 
 Span = tuple[tuple[int, int], tuple[int, int]]
 """Line and column of the start and of the end."""
@@ -59,7 +61,7 @@ class Trace:
         return any(start <= first and last <= end for first, last in self.spans[str(path)])
 
     def _on_call(self, frame: FrameType, _event: str, _argument: object) -> Any:
-        if frame.f_code is Step.__init__.__code__:
+        if frame.f_code in _STEP_CONSTRUCTORS:
             stack = ((caller.f_code.co_filename, line) for caller, line in walk_stack(frame))
             self.step_lines[frame.f_locals["id"]].update(entry for entry in stack if entry[0].startswith(self.root))
         if not frame.f_code.co_filename.startswith(self.root):
@@ -121,7 +123,11 @@ def unevaluated_gates(trace: Trace) -> list[str]:
 
 
 def _sets_gate(code: ast.AST) -> bool:
-    return any(isinstance(node, ast.keyword) and node.arg == "gate" for node in ast.walk(code))
+    return any(
+        getattr(node, "arg", "") == "gate" or getattr(node, "attr", "") == "with_gate"
+        for node in ast.walk(code)
+        if not isinstance(node, ast.arg)
+    )
 
 
 def _has_other_check(module: ast.Module) -> bool:
@@ -151,7 +157,7 @@ def _check_parameters(modules: Iterable[ast.Module]) -> dict[str, set[str | int]
         else:
             continue
         for position, (name, annotation) in enumerate(declared):
-            if _mentions(annotation, "Step") and _sets_gate(node):
+            if (_mentions(annotation, "Step") or _mentions(annotation, "ActionStep")) and _sets_gate(node):
                 found[node.name].add(_EXTENDS_GATE)
             if name not in _NOT_GATES and _mentions(annotation, "Check"):
                 found[node.name] |= {name, position}
@@ -169,6 +175,7 @@ def _gate_expressions(function: ast.FunctionDef, parameters: Mapping[str, set[st
                 wanted = {"gate", *parameters.get(name, ())}
                 arguments = (*enumerate(node.args), *((keyword.arg, keyword.value) for keyword in node.keywords))
                 values = [value for key, value in arguments if key in wanted and not _is_empty(value)]
+                values += node.args if name == "with_gate" else []
                 if values or _EXTENDS_GATE in wanted:
                     yield node
                     pending += values

@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from pvefleet.engine.steps import Step
+from pvefleet.engine.lanes import steps_and_undo_steps
+from pvefleet.engine.steps import Step, actions_in
 from tests.gates.scenarios import SCENARIOS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -31,8 +32,7 @@ def steps(tmp_path_factory: pytest.TempPathFactory) -> PlannedSteps:
     found = []
     for scenario in SCENARIOS.values():
         plan = scenario.plan(scenario.make_stage(tmp_path_factory.mktemp("plan")))
-        planned = [step for lane in plan.lanes for step in lane.steps]
-        found += [(scenario.procedure.name, step) for step in (*planned, *(step.undo for step in planned if step.undo))]
+        found += [(scenario.procedure.name, step) for step in actions_in(steps_and_undo_steps(plan.lanes))]
     return found
 
 

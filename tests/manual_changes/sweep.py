@@ -22,6 +22,7 @@ from pvefleet.core.errors import PvefleetError, Refused
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.engine.lanes import actions_of
 from pvefleet.engine.planning import Planned
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.settling import Settling
@@ -71,7 +72,7 @@ def stops_of(plan: Planned, ended_at: Mapping[str, int]) -> list[Stop]:
     last_of_poll = {kill_point: step for step, kill_point in ended_at.items()}
     stops = [Stop(step, killed=True) for step in last_of_poll.values()]
     stops += [Stop(step, killed=False) for step in ended_at]
-    for step in (step for lane in plan.lanes for step in lane.steps if step.id in ended_at and len(step.act) > 1):
+    for step in (step for step in actions_of(plan.lanes) if step.id in ended_at and len(step.act) > 1):
         stops += [Stop(step.id, killed=False, command=index) for index in range(len(step.act))]
     return stops
 

@@ -10,8 +10,8 @@ from typing import ClassVar
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning, runs
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.membership.delnode import LeavingNode, delnode_step

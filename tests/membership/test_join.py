@@ -10,7 +10,8 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import Step
 from pvefleet.membership.join import JoinCluster, Transport
 from pvefleet.membership.join_premise import JoinPremise
 from tests.support import kill_sweep
@@ -263,7 +264,8 @@ class JoinWithoutGate(JoinCluster):
 
     def drop_gate(self, step: Step) -> Step:
         kept = tuple(check for check in step.gate if getattr(check, "func", check).__name__ != self.dropped)
-        return replace(step, gate=kept, undo=self.drop_gate(step.undo) if step.undo else None)
+        revert = replace(step.revert, step=self.drop_gate(step.undo)) if step.undo else step.revert
+        return replace(step, gate=kept, revert=revert)
 
 
 def join_without_gate(stage: Stage, gate: str) -> JoinWithoutGate:

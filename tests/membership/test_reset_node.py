@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import journal_copies, runs
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.lanes import Lane
 from pvefleet.membership.reset import ResetNode, ResetPremise
 from tests.support import kill_sweep
 from tests.support.gates import check_name

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, actions_in
 from pvefleet.runbooks.filling import fill_runbook, templates_for
 from pvefleet.runbooks.grammar import parse_runbook
 from pvefleet.runbooks.library_command import SHIPPED
@@ -56,7 +56,7 @@ def install(world: World, release: str) -> str:
     return min(max(RELEASES), *(node.version[:3] for node in world.nodes.values()))
 
 
-def commands_of(step: Step) -> Iterator[str]:
+def commands_of(step: ActionStep) -> Iterator[str]:
     for command in (*step.act, *step.watch, *(step.remedy.act if step.remedy else ())):
         text = f"{shlex.join(command.argv)}\n{command.note.partition(', ')[0]}"
         # This script repeats the command without the option if the release rejects the option.
@@ -89,7 +89,7 @@ def test_a_plan_uses_only_commands_of_its_release(tmp_path: Path, name: str) -> 
 
         steps = [step for lane in SCENARIOS[name].plan(stage).lanes for step in lane.steps]
 
-        assert errors((text for step in steps for text in commands_of(step)), oldest) == {}, oldest
+        assert errors((text for step in actions_in(steps) for text in commands_of(step)), oldest) == {}, oldest
 
 
 @pytest.mark.sweep

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import ClassVar
 
@@ -12,8 +12,9 @@ import pytest
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning, runs
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.steps import Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
@@ -54,8 +55,8 @@ class Pause(Procedure[Premise]):
         return Premise()
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        off = disable_step(self.job, through="pve01", restored_by=f"enable/{self.job}")
-        yield Lane((off, enable_step(self.job, through="pve01")))
+        on = enable_step(self.job, through="pve01")
+        yield Lane((replace(disable_step(self.job, through="pve01"), revert=Revert.in_lane(on)), on))
 
 
 def make_stage(directory: Path) -> Stage:

@@ -12,7 +12,7 @@ from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.engine.steps import Use
+from pvefleet.engine.lanes import Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.guests.steps.guest_lanes import Limits

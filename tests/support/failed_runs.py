@@ -15,7 +15,7 @@ from lab.pve.replication import config as replication_config
 from pvefleet.engine import journal_copies
 from pvefleet.engine.commands import Command
 from pvefleet.engine.planning import Planned
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, Step
 from tests.gates.capture import Scenario
 from tests.support.native_faults import NativeFault, verb_of
 from tests.support.native_leftovers import LEFTOVERS, Ending, Leftover
@@ -44,6 +44,8 @@ def with_failing_commands(plan: Planned, step_id: str, only: int | None = None) 
     argv = ("/bin/sh", "-c", "echo injected failure; exit 255")
 
     def failing(step: Step) -> Step:
+        if not isinstance(step, ActionStep):
+            return step
         if only is None:
             nodes = dict.fromkeys(command.node for command in step.act)
             commands = tuple(Command(node, argv, 5.0) for node in nodes)

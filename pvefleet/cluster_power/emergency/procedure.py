@@ -41,10 +41,11 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, VerificationStep
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
@@ -217,7 +218,7 @@ class EmergencyShutdown(Procedure[Premise]):
             for node in premise.boots
         )
         were_off = partial(_have_been_off, boots=premise.boots)
-        hand_over = Step(
+        hand_over = ActionStep(
             id=HAND_OVER_STEP,
             title=f"hand the shutdown over to {listed(tuple(premise.boots))}",
             gate=(),
@@ -228,15 +229,13 @@ class EmergencyShutdown(Procedure[Premise]):
             timeout=float(self.deadline),
         )
         method = "disarm HA" if premise.supports_disarm else "disarm HA by stopping its services"
-        ha = Step(
+        ha = VerificationStep(
             id=HA_STEP,
             title=method,
             reads=frozenset({HA}),
-            gate=(),
-            act=(),
             done=(partial(_is_ha_irrelevant, boots=premise.boots),),
             timeout=float(self.deadline),
-            is_cleanup=True,
+            hidden_if_done=True,
         )
         guests = [
             self._node_step(guests_step(node), f"stop the guests on {node} in reverse startup order", node, premise)
@@ -245,12 +244,12 @@ class EmergencyShutdown(Procedure[Premise]):
         off = [self._node_step(off_step(node), _off_title(node, premise), node, premise) for node in premise.hostnames]
         yield Lane((hand_over, ha, *guests, *off))
 
-    def _node_step(self, id: str, title: str, node: str, premise: Premise) -> Step:
+    def _node_step(self, id: str, title: str, node: str, premise: Premise) -> VerificationStep:
         """Return a step of one node's job. For a node that has not responded, it is shown only if the node acts."""
         is_listed = node in premise.boots
         done = (partial(_have_been_off, boots={node: premise.boots[node]}),) if is_listed else ()
-        return Step(
-            id=id, title=title, gate=(), act=(), done=done, timeout=float(self.deadline), is_cleanup=not is_listed
+        return VerificationStep(
+            id=id, title=title, done=done, timeout=float(self.deadline), hidden_if_done=not is_listed
         )
 
 

@@ -22,10 +22,11 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import NOT_STORED
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
@@ -134,7 +135,7 @@ class SetExpectedVotes(Procedure[Premise]):
         """Yield the only step. Its undo reloads corosync, which recalculates expected votes from the nodelist."""
         yield Lane(
             (
-                Step(
+                ActionStep(
                     id=f"expect/{self.votes}",
                     title=f"{self.summary} (was {premise.before}) on {', '.join(premise.present)}",
                     reads=frozenset({HA, EVIDENCE}),
@@ -150,8 +151,9 @@ class SetExpectedVotes(Procedure[Premise]):
                         *(partial(cluster_health.is_pmxcfs_writable, node=name) for name in premise.present),
                     ),
                     timeout=premise.within,
-                    undo=restore_step(premise.present[0], premise.before, premise.present, premise.within),
-                    temporary=True,
+                    revert=Revert.on_abort(
+                        restore_step(premise.present[0], premise.before, premise.present, premise.within)
+                    ),
                 ),
             )
         )
@@ -243,9 +245,9 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
         yield Lane((restore_step(premise.present[0], premise.configured, premise.present, premise.within),))
 
 
-def restore_step(node: str, votes: int, present: tuple[str, ...], timeout: float) -> Step:
+def restore_step(node: str, votes: int, present: tuple[str, ...], timeout: float) -> ActionStep:
     """Return the step that reloads corosync on *node*, which recalculates expected votes from the nodelist."""
-    return Step(
+    return ActionStep(
         id="restore-expected",
         title=f"reload corosync to restore expected votes to {votes}",
         reads=frozenset({SETTINGS}),

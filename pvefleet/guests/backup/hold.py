@@ -11,6 +11,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import partial
+from typing import Unpack
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import build_ha_model, is_natively_disarmed
@@ -18,12 +19,13 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume
 from pvefleet.engine.targets import guest_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS, RECORD, HeldGuest
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
 from pvefleet.guests.backup.hold_program import LOCKS
 from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.owed import ended_holds
@@ -141,59 +143,92 @@ def release_command(node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -
 
 
 def hold_step(
-    node: str, vmids: Sequence[int], *, id: str, by: str, gate: Sequence[Check] = (), site: HeldFor | None = None
-) -> Step:
+    node: str,
+    vmids: Sequence[int],
+    *,
+    id: str,
+    by: str,
+    gate: Sequence[Check] = (),
+    site: HeldFor | None = None,
+    title: str = "",
+    reads: Reads = frozenset(),
+    gate_reads: Reads = frozenset(),
+    before: Sequence[Command] = (),
+    done: Sequence[Check] = (),
+    is_renewal: bool = False,
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
     """Return the step that holds guests through the quorate *node*, and waits until HA has dropped them.
 
-    *by* is the procedure's name. A guest needs no configuration to be held.
+    A guest needs no configuration to be held.
+
+    Args:
+        by: the procedure's name.
+        before, done: further commands that run first, and further checks, which need the sections *reads*.
+        is_renewal: the guests are already held, so only the time in the record changes.
     """
     for_site = (partial(are_held_for, node=node, vmids=vmids, site=site),) if site else ()
-    return Step(
+    command = hold_command(node, vmids, by=by, site=site)
+    if is_renewal:
+        command = replace(command, note="write the time to the record of held guests")
+    return ActionStep(
         id=id,
-        title=f"disable HA, onboot, replication and backups of {format_vmids(vmids)}",
-        reads=READS | {HA},
+        title=title or f"disable HA, onboot, replication and backups of {format_vmids(vmids)}",
+        reads=READS | {HA} | reads,
+        gate_reads=gate_reads,
         gate=(partial(is_pmxcfs_writable, node=node), *gate),
-        act=(hold_command(node, vmids, by=by, site=site),),
+        act=(*before, command),
         targets=guest_targets(vmids),
-        done=(partial(are_held, node=node, vmids=vmids, by=by), *for_site, partial(are_ignored_by_ha, vmids=vmids)),
+        done=(
+            partial(are_held, node=node, vmids=vmids, by=by),
+            *for_site,
+            partial(are_ignored_by_ha, vmids=vmids),
+            *done,
+        ),
         timeout=180.0,
-        trust_journal=True,
+        on_resume=OnResume.TRUST_JOURNAL,
         cfs_locks=LOCKS,
+        **options,
     )
 
 
-def as_record_update(step: Step, title: str) -> Step:
-    """Describe a :func:`hold_step` for a guest that is already held, where only the record of the hold changes."""
-    commands = tuple(replace(command, note="write the time to the record of held guests") for command in step.act)
-    return replace(step, title=title, act=commands)
-
-
 def release_step(
-    node: str, vmids: Sequence[int], *, id: str, gate: Sequence[Check] = (), keep: Sequence[str] = ()
-) -> Step:
+    node: str,
+    vmids: Sequence[int],
+    *,
+    id: str,
+    gate: Sequence[Check] = (),
+    keep: Sequence[str] = (),
+    title_suffix: str = "",
+    gate_reads: Reads = frozenset(),
+    before: Sequence[Command] = (),
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
     """Return the step that releases guests through the quorate *node*. HA then starts those that it should run.
 
-    *keep* has :data:`KEEP_HA` and the IDs of replication jobs that stay held.
+    *keep* has :data:`KEEP_HA` and the IDs of replication jobs that stay held. The commands *before* run first.
     """
     sids = () if KEEP_HA in keep else (f"{kind}:{vmid}" for vmid in vmids for kind in ("vm", "ct"))
-    return Step(
+    return ActionStep(
         id=id,
-        title=f"restore HA, onboot, replication and backups of {format_vmids(vmids)}",
+        title=f"restore HA, onboot, replication and backups of {format_vmids(vmids)}{title_suffix}",
         reads=READS,
+        gate_reads=gate_reads,
         gate=(partial(is_pmxcfs_writable, node=node), *gate),
-        act=(release_command(node, vmids, keep),),
+        act=(*before, release_command(node, vmids, keep)),
         targets=guest_targets(vmids),
         consequences=Consequences(resources=tuple(ResourceUpdate(sid, "started", if_present=True) for sid in sids)),
         done=(partial(are_released, node=node, vmids=vmids, keep=keep),),
         timeout=20.0,
         cfs_locks=LOCKS,
+        **options,
     )
 
 
-def discard_step(node: str, vmids: Sequence[int], *, gone: Sequence[int], id: str) -> Step:
+def discard_step(node: str, vmids: Sequence[int], *, gone: Sequence[int], id: str) -> ActionStep:
     """Return the step that ends holds and puts back only the backup jobs. *gone* are the guests that were destroyed."""
     argv = _argv("discard", " ".join(map(str, gone)), vmids)
-    return Step(
+    return ActionStep(
         id=id,
         title=f"end the hold of {format_vmids(vmids)} and restore the backup jobs",
         reads=READS,
@@ -207,9 +242,9 @@ def discard_step(node: str, vmids: Sequence[int], *, gone: Sequence[int], id: st
     )
 
 
-def stand_ins_step(node: str, jobs: Sequence[str]) -> Step:
+def stand_ins_step(node: str, jobs: Sequence[str]) -> ActionStep:
     """Return the step that backs up the other guests of these backup *jobs*, which holds have disabled."""
-    return Step(
+    return ActionStep(
         id="stand-ins",
         title=f"add backup jobs for the guests of {listed(jobs)} that are not held",
         reads=READS,
@@ -230,9 +265,9 @@ def _have_stand_ins(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet(f"the hold of {format_vmids(pending)} still stops the backups of other guests") if pending else MET
 
 
-def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> Step:
+def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
     """Return the step after which the release of these held guests sets ``onboot``."""
-    return Step(
+    return ActionStep(
         id=id,
         title=f"record that {format_vmids(vmids)} must get onboot back when released",
         reads=READS | {GUEST_CONFIGS},

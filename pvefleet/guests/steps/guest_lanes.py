@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.engine.commands import UNLIMITED, Command, Queued
-from pvefleet.engine.steps import Lane, Step, Use
+from pvefleet.engine.lanes import Lane, Use
+from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.runs.detached import TASKS
@@ -51,13 +52,23 @@ class PlacedGuest:
         """The name of the guest's background task. There is only one name, so only one task runs at a time."""
         return f"guest-{self.vmid}"
 
-    def command(self, *arguments: str, max_parallel: int) -> Command:
-        """Return a ``qm`` or ``pct`` command as a background task.
+    def command(
+        self,
+        *arguments: str,
+        max_parallel: int,
+        task: str = "",
+        revocable: bool = False,
+        on_failure: Sequence[str] = (),
+    ) -> Command:
+        """Return a ``qm`` or ``pct`` command as a background task. *task* replaces the name of the guest's task.
 
-        At most *max_parallel* tasks run on the node at once.
+        The other options are those of :class:`Queued`.
         """
         argv = (PROGRAMS[self.type], arguments[0], str(self.vmid), *arguments[1:])
-        return Command(self.node, argv, BEGIN_SECONDS, queued=Queued(self.task, TASK_SECONDS, max_parallel))
+        queued = Queued(
+            task or self.task, TASK_SECONDS, max_parallel, revocable=revocable, on_failure=tuple(on_failure)
+        )
+        return Command(self.node, argv, BEGIN_SECONDS, queued=queued)
 
     def migrate(self, *arguments: str, max_parallel: int) -> Command:
         """Return the guest's migration. It has no timeout, and does not start if the run is paused or closed first."""

@@ -1,12 +1,12 @@
 """Verify that guests are in the state that a plan promised, on whichever node they are now.
 
 A procedure keeps its promises in its premise and ends with :func:`verification_step`. If its last step already waits
-for the same result, it adds the check to that step with :func:`with_verification` instead.
+for the same result, that step includes :func:`promise_checks` instead.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -15,12 +15,13 @@ from pvefleet.cluster.verdict import MET, Blocker, Check, Verdict, blocked, unme
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.steps import Diagnosis, Step
+from pvefleet.engine.steps import Diagnosis, OnResume, VerificationStep
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.steps.diagnosis import placement_diagnosis
 from pvefleet.guests.steps.gates import format_vmids
@@ -46,28 +47,43 @@ def promise_unchanged(guests: Iterable[Guest], *, same_node: bool = False) -> tu
 
 
 def verification_step(
-    promises: Sequence[GuestPromise], *, id: str = "verify", timeout: float = TIMEOUT, open_run: bool = False
-) -> tuple[Step, ...]:
+    promises: Sequence[GuestPromise],
+    *,
+    id: str = "verify",
+    timeout: float = TIMEOUT,
+    open_run: bool = False,
+    reads: Reads = frozenset(),
+    give_up: Sequence[Check] = (),
+    also: Mapping[str, Check] | None = None,
+    allow_cached_facts: bool = False,
+) -> tuple[VerificationStep, ...]:
     """Return the step that verifies *promises*, or no step if there are none, as in the journal of an older release.
 
     The step changes nothing. A resumed run does not repeat it once it has passed, because later steps may move the
-    same guests again. *open_run* means that a failure leaves the run open, because it holds a temporary setting.
+    same guests again.
+
+    Args:
+        open_run: a failure leaves the run open, because it holds a temporary setting.
+        reads: the sections that the caller's checks need.
+        give_up: checks that fail permanently if waiting for *promises* cannot help.
+        also: further checks, each by the clause that describes it in the title.
     """
     if not promises:
         return ()
-    step = Step(
+    also = also or {}
+    as_promised = partial(_as_promised_or_in_transition, promises=tuple(promises), open_run=open_run)
+    step = VerificationStep(
         id=id,
-        title=f"verify that {_describe(promises)}",
-        reads=READS,
+        title="verify that " + ", and that ".join((_describe(promises), *also)),
+        reads=READS | reads,
+        allow_cached_facts=allow_cached_facts,
         gate=(partial(_no_guest_in_transition, promises=tuple(promises)),),
         gate_timeout=_TRANSITION_TIMEOUT,
         gate_transfers=ALL_MIGRATIONS,
-        act=(),
-        done=(partial(_as_promised_or_in_transition, promises=tuple(promises), open_run=open_run),),
+        done=(*give_up, as_promised, *also.values()),
         timeout=timeout,
-        trust_journal=True,
-        atomic=True,
-        verifies=True,
+        on_resume=OnResume.TRUST_JOURNAL,
+        closes_run=True,
         diagnosis=promise_diagnosis(promises),
     )
     return (step,)
@@ -79,20 +95,19 @@ def promise_diagnosis(promises: Sequence[GuestPromise]) -> Diagnosis:
     return placement_diagnosis({promise.vmid: promise.node for promise in promises}, running)
 
 
-def with_verification(step: Step, promises: Sequence[GuestPromise]) -> Step:
-    """Return *step* so that it ends only when *promises* hold, within its own timeout. This also suits an undo step."""
-    if not promises:
-        return step
-    check = partial(guests_as_promised, promises=tuple(promises))
-    return replace(step, reads=step.reads | READS, settled=(check, *step.settled))
+def promise_checks(promises: Sequence[GuestPromise]) -> tuple[Check, ...]:
+    """Return the ``settled`` checks of an action that ends only when *promises* hold. They need :func:`reads_for`."""
+    return (partial(guests_as_promised, promises=tuple(promises)),) if promises else ()
 
 
-def with_ha_error_details(step: Step, promises: Sequence[GuestPromise]) -> Step:
-    """Return *step* so that it quotes the task logs if it fails because a guest is in the HA state ``error``."""
-    if not promises:
-        return step
-    check = partial(_no_guest_in_ha_error, promises=tuple(promises))
-    return replace(step, reads=step.reads | READS, settled=(check, *step.settled))
+def ha_error_checks(promises: Sequence[GuestPromise]) -> tuple[Check, ...]:
+    """Return the ``settled`` checks that quote the task logs if a guest is in the HA state ``error``."""
+    return (partial(_no_guest_in_ha_error, promises=tuple(promises)),) if promises else ()
+
+
+def reads_for(promises: Sequence[GuestPromise]) -> Reads:
+    """Return the sections that the checks of *promises* need."""
+    return READS if promises else frozenset()
 
 
 def guests_as_promised(facts: ClusterFacts, *, promises: Sequence[GuestPromise], open_run: bool = False) -> Verdict:

@@ -16,6 +16,7 @@ from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.verdict import MET, Blocker, Verdict, blocked, unmet
 from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.finding import Finding
+from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.pending_imports import PendingImport, Role
@@ -27,7 +28,7 @@ from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.import_commands import end_imports_lines
 
 if TYPE_CHECKING:
-    from pvefleet.engine.steps import Step
+    pass
 
 Place = tuple[str, int]
 """A node and a VMID."""
@@ -70,10 +71,9 @@ def no_import_pending(facts: ClusterFacts, *, places: Iterable[Place]) -> Verdic
     return MET
 
 
-def with_import_gate(step: Step, *places: Place) -> Step:
+def with_import_gate(step: ActionStep, *places: Place) -> ActionStep:
     """Add the gate to a step that starts these guests, or that renames, rolls back or creates their volumes."""
-    gate = partial(no_import_pending, places=places)
-    return replace(step, gate=(*step.gate, gate), gate_reads=step.gate_reads | {GUESTS})
+    return step.with_gate(partial(no_import_pending, places=places), reads={GUESTS})
 
 
 def ha_start_places(facts: ClusterFacts, vmids: Iterable[int]) -> Iterator[Place]:
@@ -93,10 +93,8 @@ def no_import_where_ha_starts(facts: ClusterFacts, *, vmids: Iterable[int]) -> V
     return no_import_pending(facts, places=places)
 
 
-def with_migration_gate(step: Step, *places: Place) -> Step:
-    """Add the gate to a step that migrates or replicates guests to these nodes."""
-    gate = partial(no_stale_import, places=places)
-    return replace(step, gate=(*step.gate, gate), gate_reads=step.gate_reads | {GUESTS, REPLICATION})
+STALE_IMPORT_READS = frozenset({GUESTS, REPLICATION})
+"""The sections that :func:`no_stale_import` needs."""
 
 
 def no_stale_import(facts: ClusterFacts, *, places: Iterable[Place]) -> Verdict:

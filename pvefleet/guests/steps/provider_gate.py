@@ -6,13 +6,12 @@ The plan makes the same checks. By the time of the step, a guest may have been s
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Access
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
@@ -24,14 +23,16 @@ from pvefleet.guests.provider_findings import planned_quorum_findings, planned_s
 READS = providers.READS | {HA}
 
 
-def with_provider_gate(step: Step, observe: Callable[[Reads], ClusterFacts], accepted: Collection[str]) -> Step:
+def with_provider_gate(
+    step: ActionStep, observe: Callable[[Reads], ClusterFacts], accepted: Collection[str]
+) -> ActionStep:
     """Return *step* with the gate if it stops a provider. Other steps need no further facts."""
     vmids = {
         target.vmid
         for target in step.targets
         if target.access in (Access.INTERRUPTS, Access.DISCARDS) and not (target.snapshot or target.job)
     }
-    if not (step.act and (vmids or step.stops_node)):
+    if not (vmids or step.stops_node):
         return step
     found = providers.current_providers(observe(READS))
     # A providing guest can move to the node before the node is stopped.
@@ -39,7 +40,7 @@ def with_provider_gate(step: Step, observe: Callable[[Reads], ClusterFacts], acc
         return step
     nodes = (step.stops_node,) if step.stops_node else ()
     check = partial(providers_can_stop, nodes=nodes, vmids=vmids, accepted=accepted)
-    return replace(step, gate=(*step.gate, check), gate_reads=step.gate_reads | READS)
+    return step.with_gate(check, reads=READS)
 
 
 def providers_can_stop(

@@ -1,8 +1,8 @@
-"""The one step that starts guests and the one step that shuts them down, with ``qm`` and ``pct``.
+"""The steps that start, shut down and stop guests with ``qm`` and ``pct``.
 
-Each builder provides the native command, the common gates and the verification. A caller adds its own gates, and sets
-further fields of the step with :func:`dataclasses.replace`. Neither builder handles HA: ``qm`` and ``pct`` pass a
-request for an HA resource on to HA, unless its requested state is ``ignored``.
+Each builder provides the native command, the common gates and the verification. A caller passes its own gates and
+further fields of the step. No builder handles HA: ``qm`` and ``pct`` pass a request for an HA resource on to HA, unless
+its requested state is ``ignored``.
 """
 
 from __future__ import annotations
@@ -12,16 +12,17 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Unpack
 
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import Check
 from pvefleet.engine.commands import Command, Queued
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume
 from pvefleet.engine.targets import Access, Target, guest_targets
 from pvefleet.facts.guests.configs import LIVE_TASKS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import Reads
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.debug_start import debug_retry
 from pvefleet.guests.steps.diagnosis import start_diagnosis
@@ -75,9 +76,10 @@ class GuestStart:
     wait: float = 0.0
 
 
-def plain_start(guest: PlacedGuest, *, max_parallel: int = MAX_PARALLEL) -> GuestStart:
+def plain_start(guest: PlacedGuest, *, max_parallel: int = MAX_PARALLEL, revocable: bool = False) -> GuestStart:
     """Return a plain ``qm start`` or ``pct start``."""
-    return GuestStart(guest.vmid, guest.type, guest.node, guest.task, guest.command("start", max_parallel=max_parallel))
+    command = guest.command("start", max_parallel=max_parallel, revocable=revocable)
+    return GuestStart(guest.vmid, guest.type, guest.node, guest.task, command)
 
 
 def start_after_boot(guest: PlacedGuest, *, task: str) -> GuestStart:
@@ -118,20 +120,29 @@ def start_step(
     id: str,
     title: str,
     gate: Sequence[Check],
-    reads: frozenset[Section] = frozenset(),
+    reads: Reads = frozenset(),
+    gate_reads: Reads = frozenset(),
+    before: Sequence[Command] = (),
     done: Sequence[Check] = (),
+    settled: Sequence[Check] = (),
+    timeout: float | None = None,
+    on_resume: OnResume = OnResume.REPORT,
     previous_owner: str = "",
     check_other_nodes: bool = True,
     check_earlier_tasks: bool = True,
-) -> Step:
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
     """Return the step that starts guests and verifies that they are running and that their tasks have succeeded.
 
     Its gate always checks that no import into a volume of the guests is pending on their nodes.
 
     Args:
         gate: the caller's own gates, which are checked first. Usually :func:`pvefleet.guests.steps.gates.still_owns`.
-        reads: the sections that the caller's checks need.
+        reads, gate_reads: the sections that the caller's checks need.
+        before: commands that run before the starts.
         done: checks that replace the whole verification, for example to continue after one guest has failed.
+        settled: checks that replace :func:`starts_succeeded`.
+        timeout: replaces :func:`start_timeout`.
         previous_owner: the node from which the guests are taken over. It may run the guests that it still owns.
         check_other_nodes: add the gate that no other node is running one of the guests.
         check_earlier_tasks: add the gates that no task of an earlier attempt is still running.
@@ -139,10 +150,11 @@ def start_step(
     tasks = [(start.target, start.task) for start in starts]
     nowhere_else = partial(gates.runs_nowhere_else, guests=tuple(starts), previous_owner=previous_owner)
     no_import = partial(no_import_pending, places=tuple((start.target, start.vmid) for start in starts))
-    return Step(
+    return ActionStep(
         id=id,
         title=title,
         reads=READS | reads,
+        gate_reads=gate_reads,
         gate=(
             *gate,
             *((nowhere_else,) if check_other_nodes else ()),
@@ -150,15 +162,27 @@ def start_step(
             no_import,
         ),
         continues_after_failure=True,
-        act=tuple(start.command for start in starts),
+        act=(*before, *(start.command for start in starts)),
         targets=tuple(Target(start.vmid, task="" if done else "start") for start in starts),
         diagnosis=start_diagnosis(start.vmid for start in starts),
         verbose_retry=debug_retry({start.task: start.vmid for start in starts if start.type == "lxc"}),
-        independent=True,
+        on_resume=on_resume,
         done=tuple(done) or tuple(partial(gates.runs_on, node=start.target, vmid=start.vmid) for start in starts),
-        settled=() if done else _succeeded(tasks),
-        timeout=_START_TIMEOUT * math.ceil(_longest_queue(tasks) / MAX_PARALLEL) + max(start.wait for start in starts),
+        settled=tuple(settled) if done or settled else starts_succeeded(starts),
+        timeout=start_timeout(starts) if timeout is None else timeout,
+        **options,
     )
+
+
+def starts_succeeded(starts: Sequence[GuestStart]) -> tuple[Check, ...]:
+    """Return the checks that the tasks of *starts* have succeeded."""
+    return _succeeded((start.target, start.task) for start in starts)
+
+
+def start_timeout(starts: Sequence[GuestStart]) -> float:
+    """Return the seconds that *starts* may take together."""
+    rounds = math.ceil(_longest_queue((start.target, start.task) for start in starts) / MAX_PARALLEL)
+    return _START_TIMEOUT * rounds + max(start.wait for start in starts)
 
 
 def stop_step(
@@ -167,38 +191,71 @@ def stop_step(
     id: str,
     title: str,
     gate: Sequence[Check] = (),
-    reads: frozenset[Section] = frozenset(),
+    reads: Reads = frozenset(),
+    gate_reads: Reads = frozenset(),
     done: Sequence[Check] = (),
+    settled: Sequence[Check] = (),
+    timeout: float | None = None,
     force: bool = False,
     queue_length: int = 0,
-) -> Step:
+    revocable: bool = False,
+    on_failure: Sequence[str] = (),
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
     """Return the step that shuts guests down and verifies that they are off and that their tasks have succeeded.
 
-    Its gate always checks that no task of an earlier attempt is still running. *gate*, *reads* and *done* are as for
-    :func:`start_step`.
+    Its gate always checks that no task of an earlier attempt is still running. The arguments from *gate* to *timeout*
+    are as for :func:`start_step`.
 
     Args:
         timeouts: the guests, each with the seconds that it gets for a clean shutdown.
         force: stop a guest that has not shut down within its timeout.
         queue_length: how many shutdowns may be queued on the node, if other lanes add theirs. It extends the timeout.
+        revocable, on_failure: as for :class:`Queued`.
     """
     tasks = [(guest.node, guest.task) for guest in timeouts]
-    options = ("--forceStop", "1") if force else ()
+    forcing = ("--forceStop", "1") if force else ()
     rounds = math.ceil(max(queue_length, _longest_queue(tasks)) / MAX_PARALLEL)
-    return Step(
+    return ActionStep(
         id=id,
         title=title,
         reads=READS | reads,
+        gate_reads=gate_reads,
         gate=(*gate, *_idle(tasks)),
         continues_after_failure=True,
         act=tuple(
-            guest.command("shutdown", "--timeout", str(timeout), *options, max_parallel=MAX_PARALLEL)
-            for guest, timeout in timeouts.items()
+            guest.command(
+                "shutdown",
+                "--timeout",
+                str(seconds),
+                *forcing,
+                max_parallel=MAX_PARALLEL,
+                revocable=revocable,
+                on_failure=on_failure,
+            )
+            for guest, seconds in timeouts.items()
         ),
         targets=guest_targets((guest.vmid for guest in timeouts), Access.INTERRUPTS),
         done=tuple(done) or tuple(partial(gates.does_not_run, node=guest.node, vmid=guest.vmid) for guest in timeouts),
-        settled=() if done else _succeeded(tasks),
-        timeout=_SHUTDOWN_MARGIN + rounds * max(timeouts.values()),
+        settled=tuple(settled) if done or settled else _succeeded(tasks),
+        timeout=_SHUTDOWN_MARGIN + rounds * max(timeouts.values()) if timeout is None else timeout,
+        **options,
+    )
+
+
+def hard_stop_step(guest: PlacedGuest, *, gate: Sequence[Check]) -> ActionStep:
+    """Return the step that stops a guest at once. The guest loses what it has not written to its disks."""
+    tasks = [(guest.node, guest.task)]
+    return ActionStep(
+        id=f"stop/{guest.vmid}",
+        title=f"stop {guest.label}",
+        reads=READS,
+        gate=(*gate, *_idle(tasks)),
+        act=(guest.command("stop", max_parallel=1),),
+        targets=(Target(guest.vmid, Access.DISCARDS),),
+        done=(partial(gates.does_not_run, node=guest.node, vmid=guest.vmid),),
+        settled=_succeeded(tasks),
+        timeout=_SHUTDOWN_MARGIN,
     )
 
 

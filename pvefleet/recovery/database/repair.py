@@ -20,10 +20,11 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Secrets, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseCopy
 from pvefleet.facts.database.check_program import REPAIRS
@@ -235,7 +236,7 @@ class RepairDatabase(Procedure[RepairPremise]):
         can_undo = premise.method is not Method.PEERS and not premise.was_running
         yield Lane(
             (
-                Step(
+                ActionStep(
                     id=f"replace/{self.node}",
                     title=title,
                     reads=_STEP_READS,
@@ -248,7 +249,7 @@ class RepairDatabase(Procedure[RepairPremise]):
                     watch=(detached.watch_task(self.node, TASK),),
                     timeout=_TASK_SECONDS,
                     expects=expected_findings.service_restarts(self.node),
-                    undo=self._undo_step(premise) if can_undo else None,
+                    revert=Revert.on_undo(self._undo_step(premise)) if can_undo else None,
                 ),
             )
         )
@@ -266,9 +267,9 @@ class RepairDatabase(Procedure[RepairPremise]):
             partial(source, node=self.node),
         )
 
-    def _undo_step(self, premise: RepairPremise) -> Step:
+    def _undo_step(self, premise: RepairPremise) -> ActionStep:
         order = SwapOrder(self.repair_id, swap_program.UNDO, premise.pve_name)
-        return Step(
+        return ActionStep(
             id=f"put-back/{self.node}",
             title="put the old database back",
             reads=_STEP_READS,

@@ -14,10 +14,10 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import off_statement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named, size, span
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.backup.takeovers import TAKEOVERS

@@ -9,10 +9,11 @@ from functools import partial
 
 from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
 from pvefleet.cluster.runs import detached_tasks
-from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, is_blocked
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet
 from pvefleet.engine import detached
 from pvefleet.engine.commands import Command, Queued
-from pvefleet.engine.steps import Lane, Step, Use
+from pvefleet.engine.lanes import Lane, Use
+from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step, blocked_step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers
 from pvefleet.facts.backup.takeovers import TAKEOVERS
@@ -50,6 +51,7 @@ _GATE_TIMEOUT = 30.0
 _SYNC_TIMEOUT = 1800.0
 """Seconds to wait for a replication run that began before the hold."""
 _STEP_TIMEOUT = 30.0
+_UNLESS_RESTORED = ", unless it was restored"
 
 
 def restore_lanes(
@@ -83,10 +85,8 @@ def restore_lanes(
             yield Lane(first, (Use(f"node:{guest.node}", lanes_per_node), *uses), queued=True)
     yield from sorted(later, key=lambda lane: lane.wave)
     for vmid, code in premise.blocked:
-        never = (partial(is_blocked, reason=f"{kind_by_code(code).name} ({code})"),)
-        title = f"restore guest {vmid} (blocked)"
-        step = Step(id=f"blocked/{vmid}", title=title, gate=never, act=(), done=never, timeout=0.0)
-        yield Lane((replace(step, allow_cached_facts=True),))
+        reason = f"{kind_by_code(code).name} ({code})"
+        yield Lane((blocked_step(f"blocked/{vmid}", f"restore guest {vmid} (blocked)", reason),))
     promises = [guest_state.GuestPromise(guest.vmid, guest.type, True) for guest in premise.guests if guest.start]
     if verification := guest_state.verification_step(promises, id="health"):
         yield Lane(verification, final=True)
@@ -97,8 +97,8 @@ def volume_places(guest: RestoredGuest) -> Iterator[pending_imports.Place]:
     return ((node, guest.vmid) for node in dict.fromkeys((guest.node, *(volume.node for volume in guest.volumes))))
 
 
-def _is_restored_or(facts: ClusterFacts, *, restored: Check, otherwise: Sequence[Check]) -> Verdict:
-    return MET if restored(facts).met else first_unmet(tuple(otherwise), facts)
+def _is_restored_or(facts: ClusterFacts, *, restored: Check, checks: tuple[Check, ...]) -> Verdict:
+    return MET if restored(facts).met else first_unmet(checks, facts)
 
 
 def _requires_restore(facts: ClusterFacts, *, restored: Check, idle: Check) -> Verdict:
@@ -122,14 +122,14 @@ class _GuestSteps:
             yield self._record_choice()
         if guest.is_restored:
             return
-        put_back = self._put_back()
+        revert = Revert.on_undo(self._put_back())
         if self.commands.backup.is_file and self.commands.options.verify and not guest.skips_verification:
             yield self._verify()
         if guest.needs_hold:
             yield self._hold()
         if guest.has_aside_step:
-            yield replace(pending_imports.with_import_gate(self._set_aside(), *volume_places(guest)), undo=put_back)
-        yield replace(pending_imports.with_import_gate(self._restore(), (guest.node, guest.vmid)), undo=put_back)
+            yield pending_imports.with_import_gate(self._set_aside(revert), *volume_places(guest))
+        yield pending_imports.with_import_gate(self._restore(revert), (guest.node, guest.vmid))
         if guest.link and guest.old:
             yield self._renew_hold()
 
@@ -145,7 +145,7 @@ class _GuestSteps:
         if self.guest.old and self.guest.way_back:
             yield self._record_way_back(self.guest.old.pve_node, self.guest.way_back)
 
-    def _record_way_back(self, home: str, way_back: WayBack) -> Step:
+    def _record_way_back(self, home: str, way_back: WayBack) -> ActionStep:
         guest, key = self.guest, self.commands.key
         return record_restore_step(
             guest.node, guest.vmid, home=home, volumes=way_back.volumes, keep_start=way_back.keeps_start, event=key
@@ -188,7 +188,20 @@ class _GuestSteps:
             return (), Reads()
         return (partial(are_confirmed_down, names=(old.node,)),), EVIDENCE_READS
 
-    def _task_step(self, action: str, title: str, command: Command, receipts: Sequence[str], lead: str) -> Step:
+    def _task_step(
+        self,
+        action: str,
+        title: str,
+        act: tuple[Command, ...],
+        receipts: Sequence[str],
+        *,
+        gate: tuple[Check, ...],
+        revert: Revert,
+        lead: str = "",
+        gate_reads: Reads = frozenset(),
+        targets: tuple[Target, ...] = (),
+        atomic: bool = False,
+    ) -> ActionStep:
         """Return a step that runs the guest's queued task. *lead* introduces the command for the previous backup."""
         guest, backup = self.guest, self.commands.backup
         advice = ""
@@ -196,47 +209,72 @@ class _GuestSteps:
             previous = self.commands.options.command_for(backup.listed_vmid, before=backup.taken)
             advice = f"; {lead}restore the previous backup, from {format_time(backup.previous)}: {previous}"
         task = self.commands.task
-        return Step(
+        return ActionStep(
             id=f"{action}/{guest.vmid}",
             title=title,
             reads=frozenset({TASKS}),
             allow_cached_facts=True,
-            gate=(self._idle(),),
+            gate_reads=gate_reads,
+            gate=gate,
             gate_timeout=_GATE_TIMEOUT,
-            act=(command,),
+            act=act,
+            targets=targets,
             done=(partial(checks.task_succeeded, node=guest.node, task=task, receipts=receipts, advice=advice),),
             watch=(detached.watch_queue(guest.node),),
             timeout=STALL_SECONDS,
             transfers=Transfers(TransferKind.RESTORE, guest.node, (guest.vmid,)),
-            trust_journal=True,
+            on_resume=OnResume.TRUST_JOURNAL,
+            revert=revert,
+            atomic=atomic,
         )
 
-    def _verify(self) -> Step:
+    def _verify(self) -> ActionStep:
         title, receipts = f"verify the backup of {self.guest.label}", self._receipts("verified", "restored")
-        step = self._task_step("verify", title, self.commands.verify(), receipts, "")
-        unchanged = Step(id=f"undo-verify/{self.guest.vmid}", title=title, gate=(), act=(), done=(), timeout=0.0)
-        return replace(step, atomic=True, undo=replace(unchanged, is_cleanup=True))
+        act = (self.commands.verify(),)
+        return self._task_step(
+            "verify", title, act, receipts, gate=(self._idle(),), revert=Revert.not_needed(), atomic=True
+        )
 
-    def _hold(self) -> Step:
+    def _hold(self) -> ActionStep:
         guest = self.guest
         node_down, evidence = self._old_node_down()
-        gate = (self._stopped(), self._owned_by(guest.old.node if guest.old else ""), *node_down)
-        site = guest.interim_hold if guest.old else guest.held_for
-        step = hold.hold_step(guest.node, (guest.vmid,), id=f"hold/{guest.vmid}", by=NAME, gate=gate, site=site)
+        before: list[Command] = []
+        done: list[Check] = []
         if guest.is_takeover:
-            record = takeover.record_command(guest.node, self.commands.backup, self.commands.key)
-            recorded = partial(takeover.is_recorded, vmid=guest.vmid, key=self.commands.key)
-            step = replace(step, act=(record, *step.act), reads=step.reads | {TAKEOVERS}, done=(*step.done, recorded))
-        release = hold.release_step(guest.node, (guest.vmid,), id=f"undo-hold/{guest.vmid}", gate=(self._idle(),))
-        keeps_data = partial(hold.release_loses_no_data, node=guest.node, vmid=guest.vmid)
-        release = replace(release, data_checks=(keeps_data,), gate_reads=REPLICA_READS)
-        undo = None if guest.was_held else self._unless_restored(release)
-        return replace(step, gate_reads=evidence | {GUESTS}, gate_timeout=_GATE_TIMEOUT, undo=undo)
+            before.append(takeover.record_command(guest.node, self.commands.backup, self.commands.key))
+            done.append(partial(takeover.is_recorded, vmid=guest.vmid, key=self.commands.key))
+        return hold.hold_step(
+            guest.node,
+            (guest.vmid,),
+            id=f"hold/{guest.vmid}",
+            by=NAME,
+            site=guest.interim_hold if guest.old else guest.held_for,
+            reads=frozenset({TAKEOVERS} if guest.is_takeover else ()),
+            gate_reads=evidence | {GUESTS},
+            gate=(self._stopped(), self._owned_by(guest.old.node if guest.old else ""), *node_down),
+            gate_timeout=_GATE_TIMEOUT,
+            before=before,
+            done=done,
+            revert=None if guest.was_held else Revert.on_undo(self._undo_hold()),
+        )
 
-    def _record_choice(self) -> Step:
+    def _undo_hold(self) -> ActionStep:
+        guest = self.guest
+        release = hold.release_step(
+            guest.node,
+            (guest.vmid,),
+            id=f"undo-hold/{guest.vmid}",
+            title_suffix=_UNLESS_RESTORED,
+            gate_reads=REPLICA_READS,
+            gate=(self._idle(),),
+            data_checks=(partial(hold.release_loses_no_data, node=guest.node, vmid=guest.vmid),),
+        )
+        return self._unless_restored(release)
+
+    def _record_choice(self) -> ActionStep:
         """Return the step that records that the operator has chosen the backup which the guest already has."""
         guest, backup, key = self.guest, self.commands.backup, self.commands.key
-        return Step(
+        return ActionStep(
             id=f"choose/{guest.vmid}",
             title=f"record that {guest.label} keeps its backup",
             reads=frozenset({TAKEOVERS}),
@@ -246,17 +284,23 @@ class _GuestSteps:
             timeout=_STEP_TIMEOUT,
         )
 
-    def _renew_hold(self) -> Step:
+    def _renew_hold(self) -> ActionStep:
         """Return the step that records the backup's time. Before the restore, it would describe the old disks."""
         guest = self.guest
         gate = (partial(_requires_restore, restored=self._restored(), idle=self._idle()),)
-        step = hold.hold_step(
-            guest.node, (guest.vmid,), id=f"renew/{guest.vmid}", by=NAME, gate=gate, site=guest.held_for
+        return hold.hold_step(
+            guest.node,
+            (guest.vmid,),
+            id=f"renew/{guest.vmid}",
+            title=f"record the age of the data of {guest.label}",
+            by=NAME,
+            gate_reads=frozenset({TASKS}),
+            gate=gate,
+            site=guest.held_for,
+            is_renewal=True,
         )
-        step = hold.as_record_update(step, f"record the age of the data of {guest.label}")
-        return replace(step, gate_reads=frozenset({TASKS}))
 
-    def _set_aside(self) -> Step:
+    def _set_aside(self, revert: Revert) -> ActionStep:
         guest, old = self.guest, self.guest.old
         node_down, evidence = self._old_node_down()
         no_task, marks = self._original_is_idle()
@@ -264,7 +308,7 @@ class _GuestSteps:
         replicates = old is not None and not old.offline and bool(guest.volumes)
         idle = (partial(checks.is_not_replicating, vmid=guest.vmid, node=old.node),) if old and replicates else ()
         parts = (*(["configuration"] if old else []), *(["ZFS volumes"] if guest.volumes else []))
-        return Step(
+        return ActionStep(
             id=f"aside/{guest.vmid}",
             title=f"set aside the old {' and '.join(parts)} of {guest.label}",
             reads=zfs,
@@ -282,32 +326,46 @@ class _GuestSteps:
             targets=(Target(guest.vmid, Access.DISCARDS),),
             done=(self._owned_by(""), partial(checks.volumes_are_renamed, volumes=guest.volumes)),
             timeout=_STEP_TIMEOUT,
-            trust_journal=True,
+            on_resume=OnResume.TRUST_JOURNAL,
+            revert=revert,
         )
 
-    def _restore(self) -> Step:
+    def _restore(self, revert: Revert) -> ActionStep:
         guest = self.guest
         source = "" if guest.vmid == guest.original else f" as a copy of guest {guest.original}"
-        title = f"restore {guest.label} on {guest.node}{source}"
-        lead = "if the backup is damaged, "
-        step = self._task_step("restore", title, self.commands.restore(), self._receipts("restored"), lead)
-        gate = (self._writable(), self._stopped(), self._owned_by("", guest.node), *self._still_held(), *step.gate)
-        # Take over an earlier hold, so that its holder does not mistake the leftovers of a failure for the guest.
-        hold_again = (hold.hold_command(guest.node, (guest.vmid,), by=NAME),)
-        act = (*hold_again, *step.act) if guest.needs_release and not guest.needs_hold else step.act
+        act: tuple[Command, ...] = (self.commands.restore(),)
+        if guest.needs_release and not guest.needs_hold:
+            # Take over an earlier hold, so that its holder does not mistake the leftovers of a failure for the guest.
+            act = (hold.hold_command(guest.node, (guest.vmid,), by=NAME), *act)
         # Without a step of its own for that, the restore sets the original aside.
         original = (Target(guest.vmid, Access.DISCARDS),) if guest.old and not guest.has_aside_step else ()
-        targets = (*original, Target(guest.vmid, Access.CREATES))
         no_task = self._original_is_idle()[0] if original else ()
-        gate = (*gate, self._no_native_restore(), *no_task)
-        return replace(step, gate=gate, gate_reads=hold.READS | {GUESTS, GUEST_MARKS}, act=act, targets=targets)
+        return self._task_step(
+            "restore",
+            f"restore {guest.label} on {guest.node}{source}",
+            act,
+            self._receipts("restored"),
+            lead="if the backup is damaged, ",
+            gate_reads=hold.READS | {GUESTS, GUEST_MARKS},
+            gate=(
+                self._writable(),
+                self._stopped(),
+                self._owned_by("", guest.node),
+                *self._still_held(),
+                self._idle(),
+                self._no_native_restore(),
+                *no_task,
+            ),
+            targets=(*original, Target(guest.vmid, Access.CREATES)),
+            revert=revert,
+        )
 
-    def _put_back(self) -> Step:
+    def _put_back(self) -> ActionStep:
         guest = self.guest
         owner = guest.old.node if guest.old else ""
-        step = Step(
+        step = ActionStep(
             id=f"undo-aside/{guest.vmid}",
-            title=f"put back the previous state of {guest.label}",
+            title=f"put back the previous state of {guest.label}{_UNLESS_RESTORED}",
             reads=Reads({ZFS} if guest.volumes else ()),
             gate=(self._writable(), self._idle(), self._no_native_restore(), self._owned_by("", guest.node, owner)),
             gate_reads=frozenset({GUEST_MARKS}),
@@ -324,12 +382,11 @@ class _GuestSteps:
         renamed = ((volume.node, guest.vmid) for volume in guest.volumes)
         return self._unless_restored(pending_imports.with_import_gate(step, *renamed))
 
-    def _unless_restored(self, step: Step) -> Step:
+    def _unless_restored(self, step: ActionStep) -> ActionStep:
         """Return an undo step that skips a restored guest, which may already have new data."""
-        done = partial(_is_restored_or, restored=self._restored(), otherwise=step.done)
-        return replace(step, title=f"{step.title}, unless it was restored", reads=step.reads | {TASKS}, done=(done,))
+        return step.wrap_done(partial(_is_restored_or, restored=self._restored()), reads={TASKS})
 
-    def _start(self, pause: int, *, queues: bool) -> Step:
+    def _start(self, pause: int, *, queues: bool) -> ActionStep:
         guest, old = self.guest, self.guest.old
         start = start_stop.plain_start(guest.place)
         if guest.media:
@@ -341,7 +398,7 @@ class _GuestSteps:
             start = start_stop.start_after_script(guest.place, script, notes=notes, queued=queued)
         offline = [old.node] if old and old.offline else []
         links = [guest.link] if guest.link else []
-        step = start_stop.start_step(
+        return start_stop.start_step(
             [start],
             id=f"start/{guest.vmid}",
             title=f"start {guest.place.label}",
@@ -352,29 +409,30 @@ class _GuestSteps:
                 *(partial(is_down_or_rejoined, node=node) for node in offline),
                 *(partial(other_site.other_site_cannot_run, link=link) for link in links),
             ),
-        )
-        return replace(
-            step,
             gate_reads=(EVIDENCE_READS if offline else Reads()) | {OtherCluster(link.site) for link in links},
             gate_timeout=_GATE_TIMEOUT,
             allow_cached_facts=True,
             # The start shares the node's queue with the restores of other guests.
-            timeout=guest_lanes.TASK_SECONDS if queues else step.timeout,
+            timeout=guest_lanes.TASK_SECONDS if queues else None,
             transfers=Transfers(TransferKind.RESTORE, guest.node, (guest.vmid,)) if queues else None,
-            settled=(partial(checks.is_online, node=guest.node), *step.settled),
+            settled=(partial(checks.is_online, node=guest.node), *start_stop.starts_succeeded([start])),
             stable_for=float(pause),
-            trust_journal=True,
+            on_resume=OnResume.TRUST_JOURNAL,
         )
 
-    def _release(self) -> Step:
+    def _release(self) -> ActionStep:
         guest, jobs = self.guest, self.guest.released_jobs
         gate = (partial(_requires_restore, restored=self._restored(), idle=self._idle()),)
-        step = hold.release_step(guest.node, (guest.vmid,), id=f"release/{guest.vmid}", gate=gate, keep=guest.keep_held)
+
         # The release keeps an HA state that has changed since the hold.
         enable = Command(guest.node, ("ha-manager", "set", guest.sid, "--state", "started"), _STEP_TIMEOUT)
-        return replace(
-            step,
-            act=(enable, *step.act) if guest.enables_ha else step.act,
+        return hold.release_step(
+            guest.node,
+            (guest.vmid,),
+            id=f"release/{guest.vmid}",
+            gate=gate,
+            keep=guest.keep_held,
+            before=(enable,) if guest.enables_ha else (),
             gate_reads=frozenset({TASKS, *(REPLICA_READS if jobs else ())}),
             data_checks=(partial(reenabling_loses_no_data, jobs=jobs),) if jobs else (),
             allow_cached_facts=True,

@@ -4,20 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.runs.report import Details
-from pvefleet.cluster.verdict import is_blocked
 from pvefleet.core.advice import NextStep, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.formatting import duration, listed, named, span
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.engine.steps import Lane, Step, Use
+from pvefleet.engine.steps import blocked_step
 from pvefleet.facts.backup.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -97,9 +96,8 @@ class RunRestoreTests(Procedure[Premise]):
         for test in premise.tests:
             yield Lane(trial_steps.trial_steps(test), uses=(Use(trial_steps.TASK),))
         for vmid, code in premise.blocked:
-            never = (partial(is_blocked, reason=f"{kind_by_code(code).name} ({code})"),)
-            title = f"test the restore of guest {vmid} (blocked)"
-            yield Lane((Step(id=f"blocked/{vmid}", title=title, gate=never, act=(), done=never, timeout=0.0),))
+            reason = f"{kind_by_code(code).name} ({code})"
+            yield Lane((blocked_step(f"blocked/{vmid}", f"test the restore of guest {vmid} (blocked)", reason),))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         tested = {test.vmid for test in premise.tests}

@@ -11,7 +11,7 @@ from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.copy_progress import describe_progress
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED, Command
-from pvefleet.engine.steps import Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.facts.backup.trials import (
     ACTIVE_RESTORE_TEST,
     FOLDER,
@@ -56,7 +56,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     """Return the steps of one test. They are atomic, because the node cleans up by itself after any failure."""
     node, seconds = plan.node, _TEST_SECONDS + plan.agent_timeout
     has_quorum = partial(can_start_guests, node=node)
-    remove = Step(
+    remove = ActionStep(
         id=f"remove/{plan.vmid}",
         title=f"stop the restore test of {plan.label} and remove test guest {plan.test_id}",
         reads=READS,
@@ -70,7 +70,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     arm_note = (
         f"{UNIT}.timer: if the test is interrupted, remove guest {plan.test_id} while it carries this run's marker"
     )
-    arm = Step(
+    arm = ActionStep(
         id=f"arm/{plan.vmid}",
         title=f"arm the cleanup timer for test guest {plan.test_id} on {node}",
         reads=READS,
@@ -79,15 +79,14 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         act=(Command(node, arm_argv, _ARM_SECONDS, program, arm_note, may_refuse=True),),
         done=(partial(is_armed, plan=plan),),
         timeout=15.0,
-        repeatable=True,
+        on_resume=OnResume.REPEAT,
         atomic=True,
-        temporary=True,
-        undo=remove,
+        revert=Revert.on_abort(remove),
     )
     restore = shlex.join(plan.restore_argv[:-2])
     verification = "verify the archive; " if plan.verify else ""
     note = f"{verification}{restore} --description MARKER; isolate, start, stop and destroy guest {plan.test_id}"
-    test = Step(
+    test = ActionStep(
         id=f"test/{plan.vmid}",
         title=f"restore {plan.label} as test guest {plan.test_id}, start it without a network, and remove it",
         reads=READS,
@@ -100,8 +99,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         watch=(detached.watch_task(node, TASK),),
         timeout=seconds,
         atomic=True,
-        temporary=True,
-        undo=remove,
+        revert=Revert.on_abort(remove),
     )
     return arm, test
 

@@ -13,11 +13,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import NOT_STORED
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, SafetyCritical, Traits
 from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
 from pvefleet.engine.state_machine import Phase
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.backup.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.held import HELD_GUESTS

@@ -11,7 +11,8 @@ from pvefleet.cluster.replicas.target_only import target_only_data, unavailable_
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import ActionStep, DecisionStep
 from pvefleet.engine.targets import guests_of_jobs
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -55,9 +56,9 @@ def _stays_disabled(facts: ClusterFacts, *, job: str) -> Verdict:
     return Verdict(not verdict.met, verdict.why)
 
 
-def disable_step(node: str, jobs: Sequence[str]) -> Step:
+def disable_step(node: str, jobs: Sequence[str]) -> ActionStep:
     """Return the step that disables *jobs* through *node*."""
-    return Step(
+    return ActionStep(
         id="disable-jobs",
         title=f"disable the replication that could overwrite old disks: {listed(jobs)}",
         reads=frozenset({REPLICATION_CONFIG}),
@@ -74,19 +75,7 @@ def disable_step(node: str, jobs: Sequence[str]) -> Step:
 def enable_lane(node: str, job: str) -> Lane:
     """Return the lane that enables *job* through *node*, unless its target has data that the source lacks."""
     writable, safe = partial(is_pmxcfs_writable, node=node), partial(is_safe_to_enable, job=job)
-    compare = Step(
-        id=f"compare/{job}",
-        title=f"check that replication job {job} overwrites no data",
-        reads=COMPARISON_READS,
-        gate=(writable,),
-        gate_timeout=_TIMEOUT,
-        act=(),
-        done=(safe,),
-        timeout=_TIMEOUT,
-        trust_journal=True,
-        skip_if=partial(_stays_disabled, job=job),
-    )
-    enable = Step(
+    enable = ActionStep(
         id=f"enable/{job}",
         title=f"enable replication job {job}",
         reads=frozenset({REPLICATION_CONFIG}),
@@ -98,6 +87,14 @@ def enable_lane(node: str, job: str) -> Lane:
         targets=guests_of_jobs((job,)),
         done=(partial(have_state, node=node, jobs=(job,), disabled=False),),
         timeout=_TIMEOUT,
-        skipped_with=compare.id,
+    )
+    compare = DecisionStep(
+        id=f"compare/{job}",
+        title=f"check that replication job {job} overwrites no data",
+        reads=COMPARISON_READS,
+        gate=(writable,),
+        gate_timeout=_TIMEOUT,
+        skip_if=partial(_stays_disabled, job=job),
+        skips=(enable.id,),
     )
     return Lane((compare, enable), final=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
@@ -14,20 +13,24 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.consequences import QuorumGain
+from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Revert, Step
 from pvefleet.facts.backup.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Login
+from pvefleet.facts.section import Login, Reads
 from pvefleet.guests.backup import hold
 from pvefleet.guests.comparison.compare import compare_with_config
 from pvefleet.guests.owed import WITHOUT_CONFIG
 from pvefleet.guests.owed_steps import forget_starts_step, owe_starts_step
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
-from pvefleet.guests.steps.pending_imports import with_import_gate
+from pvefleet.guests.steps.pending_imports import no_import_pending
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.membership.join_checks import login_works
 from pvefleet.recovery.node_restore import disks, replication_jobs
@@ -166,26 +169,55 @@ def _probe(node: str, addresses: Sequence[str]) -> tuple[Command, ...]:
     return (Command(node, argv, _SHORT_TIMEOUT, note=note, may_refuse=True),) if addresses else ()
 
 
-def _stage_step(node: str, stage: str, title: str, note: str, done: Check, *, gate: Sequence[Check] = ()) -> Step:
-    """Return a step that runs a stage as a background task, which survives the loss of the connection."""
-    task = f"restore-{stage}"
-    return Step(
+def _stage_step(
+    node: str,
+    stage: str,
+    title: str,
+    note: str,
+    done: Check,
+    *,
+    gate: Sequence[Check] = (),
+    reads: Reads = frozenset(),
+    before: Sequence[Command] = (),
+    settled: Sequence[Check] = (),
+    tests_login: bool = False,
+    expects: tuple[Expected, ...] = (),
+    gives_quorum: QuorumGain | None = None,
+    reverts_itself: bool = False,
+) -> ActionStep:
+    """Return a step that runs a stage as a background task, which survives the loss of the connection.
+
+    Args:
+        before: commands that run first.
+        settled: checks that replace :func:`_stage_has_not_failed`.
+        tests_login: the stage could lock the operator out, so a new login must work afterwards.
+        reverts_itself: the node reverts the stage unless a later step confirms it. The stage may cut the connection.
+    """
+    task = _stage_task(stage)
+    settled = tuple(settled) or (_stage_has_not_failed(node, stage),)
+    return ActionStep(
         id=f"{stage}/{node}",
         title=title,
-        reads=_READS,
+        reads=_READS | reads | ({Login(node)} if tests_login else set()),
         gate=(partial(detached_tasks.is_not_running, node=node, task=task), *gate),
         gate_timeout=_SHORT_TIMEOUT,
-        act=(detached.start(node, task, _stage_argv(stage), seconds=_LONG_TIMEOUT, note=note),),
+        act=(*before, detached.start(node, task, _stage_argv(stage), seconds=_LONG_TIMEOUT, note=note)),
+        gives_quorum=gives_quorum,
         done=(done,),
-        settled=(partial(detached_tasks.not_failed, node=node, task=task),),
-        watch=(detached.watch_task(node, task),),
-        timeout=_LONG_TIMEOUT,
+        settled=(*settled, partial(login_works, node=node)) if tests_login else settled,
+        watch=() if reverts_itself else (detached.watch_task(node, task),),
+        timeout=REVERT_SECONDS + 90.0 if reverts_itself else _LONG_TIMEOUT,
+        expects=expects,
+        on_resume=OnResume.REPEAT if reverts_itself else OnResume.REQUIRE,
     )
 
 
-def _with_login(step: Step, node: str, *settled: Check) -> Step:
-    checks: tuple[Check, ...] = (*step.settled, *settled, partial(login_works, node=node))
-    return replace(step, reads=step.reads | {Login(node)}, settled=checks)
+def _stage_task(stage: str) -> str:
+    return f"restore-{stage}"
+
+
+def _stage_has_not_failed(node: str, stage: str) -> Check:
+    return partial(detached_tasks.not_failed, node=node, task=_stage_task(stage))
 
 
 class RestoreSteps:
@@ -228,13 +260,13 @@ class RestoreSteps:
         if is_fresh or premise.added:
             yield self._discard()
         if late := [vmid for vmid in premise.hold if vmid not in early]:
-            yield replace(hold.hold_step(node, late, id="hold-joined", by=disks.HOLDER), gate_timeout=_SHORT_TIMEOUT)
+            yield hold.hold_step(node, late, id="hold-joined", by=disks.HOLDER, gate_timeout=_SHORT_TIMEOUT)
         yield from map(_finish, premise.finishing)
 
-    def _stage(self) -> Step:
+    def _stage(self) -> ActionStep:
         argv = ("python3", "-I", "-S", "-c", program_text(), "stage")
         copy = Command(self._node, argv, 60.0, stdin=self._payload, note=f"save the files in {DIRECTORY}")
-        return Step(
+        return ActionStep(
             id=STAGE_STEP,
             title=f"copy the needed files of the backup to {self._node}",
             reads=_READS,
@@ -243,12 +275,12 @@ class RestoreSteps:
             act=(copy,),
             done=(self._staged,),
             timeout=10.0,
-            restored_by="discard",
-            repeatable=True,
+            revert=Revert.in_lane(self._discard()),
+            on_resume=OnResume.REPEAT,
         )
 
-    def _discard(self) -> Step:
-        return Step(
+    def _discard(self) -> ActionStep:
+        return ActionStep(
             id="discard",
             title=f"delete the copy of the backup on {self._node}",
             reads=_READS,
@@ -263,7 +295,7 @@ class RestoreSteps:
         node, premise, gate = self._node, self._premise, (self._staged, self._absent)
         title = f"restore the {'SSH host keys and ' if premise.restores_host_keys else ''}host settings of {node}"
         note = "write resolv.conf, vzdump.conf, sysctl and iSCSI settings; save boot and driver settings for review"
-        yield _with_login(_stage_step(node, "files", title, note, self._has("files"), gate=gate), node)
+        yield _stage_step(node, "files", title, note, self._has("files"), gate=gate, tests_login=True)
         if premise.network:
             yield from self._network_steps(gate)
         if premise.pools or premise.mounts:
@@ -278,11 +310,20 @@ class RestoreSteps:
         title = f"apply the network configuration of {node}{f' ({renamed})' if renamed else ''}"
         note = f"write /etc/network/interfaces; ifreload -a; revert after {REVERT_SECONDS} s unless confirmed"
         applied = partial(has_addresses, node=node, addresses=plan.addresses)
-        step = _stage_step(node, "network", title, note, self._has("network-trial", "network"), gate=gate)
-        step = replace(step, act=(*_probe(node, self._premise.old_addresses), *step.act), reads=_READS | {NETWORK})
-        # The configuration is temporary until the next step confirms it.
-        yield replace(_with_login(step, node, applied), timeout=REVERT_SECONDS + 90.0, watch=(), repeatable=True)
-        yield Step(
+        yield _stage_step(
+            node,
+            "network",
+            title,
+            note,
+            self._has("network-trial", "network"),
+            gate=gate,
+            reads=frozenset({NETWORK}),
+            before=_probe(node, self._premise.old_addresses),
+            settled=(_stage_has_not_failed(node, "network"), applied),
+            tests_login=True,
+            reverts_itself=True,
+        )
+        yield ActionStep(
             id=f"keep-network/{node}",
             title=f"confirm the network configuration of {node}",
             reads=_READS,
@@ -294,7 +335,7 @@ class RestoreSteps:
             timeout=_SHORT_TIMEOUT,
         )
 
-    def _join(self) -> Step:
+    def _join(self) -> ActionStep:
         node, premise = self._node, self._premise
         responding = [peer for peer in premise.peers if peer not in self._off]
         gate: list[Check] = [self._staged, self._absent]
@@ -306,12 +347,24 @@ class RestoreSteps:
         else:
             title = f"install /etc/pve from the backup on {node}, with all guests held"
             note = "set config.db aside; write the new config.db and /etc/corosync; restart pve-cluster"
-        step = _stage_step(node, "join", title, note, self._has("joined"), gate=gate)
+        joined = self._has("joined")
         running = partial(is_running_with_cluster, node=node, source=premise.source, is_clustered=premise.is_clustered)
-        succeeded = partial(_has_succeeded_or_was_completed, task=step.settled[0], result=(*step.done, running))
-        step = replace(step, act=(*_probe(node, premise.peer_addresses), *step.act), settled=(succeeded,))
-        step = replace(step, gives_quorum=ReleasedStarts(prevents_all=premise.mode is Mode.REBUILD))
-        return replace(_with_login(step, node, running), expects=expected_findings.nodelist_change(node))
+        succeeded = partial(
+            _has_succeeded_or_was_completed, task=_stage_has_not_failed(node, "join"), result=(joined, running)
+        )
+        return _stage_step(
+            node,
+            "join",
+            title,
+            note,
+            joined,
+            gate=gate,
+            before=_probe(node, premise.peer_addresses),
+            settled=(succeeded, running),
+            tests_login=True,
+            expects=expected_findings.nodelist_change(node),
+            gives_quorum=ReleasedStarts(prevents_all=premise.mode is Mode.REBUILD),
+        )
 
 
 def _has_succeeded_or_was_completed(facts: ClusterFacts, *, task: Check, result: tuple[Check, ...]) -> Verdict:
@@ -320,24 +373,25 @@ def _has_succeeded_or_was_completed(facts: ClusterFacts, *, task: Check, result:
     return MET if verdict.final and first_unmet(result, facts).met else verdict
 
 
-def _finish(node: str) -> Step:
-    step = _stage_step(
+def _finish(node: str) -> ActionStep:
+    return _stage_step(
         node,
         "finish",
         f"publish the keys of {node} and start its services",
         "authorize its login keys cluster-wide; pvecm updatecerts; start pveproxy, HA and pvescheduler",
         partial(has_stage, node=node, stages=("finished",)),
         gate=(partial(is_pmxcfs_writable, node=node),),
+        tests_login=True,
+        expects=expected_findings.service_restarts(node),
     )
-    return replace(_with_login(step, node), expects=expected_findings.service_restarts(node))
 
 
 def record_steps(node: str, premise: RestorePremise) -> Iterator[Step]:
     """Yield the steps that update what the status reports and what is backed up. They precede every release."""
     if premise.unrecorded:
         reasons = dict.fromkeys(premise.unrecorded, "it had no configuration after the rebuild")
-        step = owe_starts_step(node, reasons, id="unconfigured", by=disks.HOLDER, event=WITHOUT_CONFIG)
-        yield replace(step, title=f"record the missing configuration of {format_vmids(premise.unrecorded)}")
+        title = f"record the missing configuration of {format_vmids(premise.unrecorded)}"
+        yield owe_starts_step(node, reasons, id="unconfigured", title=title, by=disks.HOLDER, event=WITHOUT_CONFIG)
     if premise.settled:
         yield forget_starts_step(node, premise.settled, id="unconfigured/settled")
     if premise.stopped_backups:
@@ -347,34 +401,34 @@ def record_steps(node: str, premise: RestorePremise) -> Iterator[Step]:
 def guest_lane(guest: PlacedGuest, premise: RestorePremise, accepted: Accepted, *, attempt: str) -> Lane:
     """Return the lane that releases a guest if its disks are verified, or if the operator has accepted the risk."""
     keep = [job for job in premise.kept_jobs if job.startswith(f"{guest.vmid}-")]
-    release = hold.release_step(guest.node, (guest.vmid,), id=f"release/{guest.vmid}", keep=keep)
-    release = replace(with_import_gate(release, (guest.node, guest.vmid)), gate_timeout=_SHORT_TIMEOUT)
+    is_accepted = guest.vmid in accepted.guests
+    verified = partial(are_disks_verified, guest=guest, accepted_doubts=accepted.doubts)
+    no_import = partial(no_import_pending, places=((guest.node, guest.vmid),))
+    release = hold.release_step(
+        guest.node,
+        (guest.vmid,),
+        id=f"release/{guest.vmid}",
+        keep=keep,
+        gate_reads=frozenset({GUESTS}) if is_accepted else disks.READS | {GUESTS},
+        gate=(no_import, *(() if is_accepted else (verified,))),
+        gate_timeout=_SHORT_TIMEOUT,
+        allow_cached_facts=not is_accepted,
+    )
     reasons = {guest.vmid: "it was held when its node booted"}
     owe = [
         owe_starts_step(guest.node, reasons, id=f"owed/{vmid}", by=disks.HOLDER, event=event or attempt)
         for vmid, event in premise.starts
         if vmid == guest.vmid
     ]
-    if guest.vmid in accepted.guests:
+    if is_accepted:
         return Lane((*owe, release), final=True)
-    verified = partial(are_disks_verified, guest=guest, accepted_doubts=accepted.doubts)
-    verify = Step(
+    verify = DecisionStep(
         id=f"verify/{guest.vmid}",
         title=f"verify the disks of {guest.label}",
         reads=disks.READS,
         gate=(partial(is_pmxcfs_writable, node=guest.node),),
         gate_timeout=_SHORT_TIMEOUT,
-        act=(),
-        done=(verified,),
-        timeout=_SHORT_TIMEOUT,
-        trust_journal=True,
         skip_if=partial(_stays_held, guest=guest, verified=verified),
+        skips=tuple(step.id for step in (*owe, release)),
     )
-    release = replace(
-        release,
-        gate=(*release.gate, verified),
-        gate_reads=release.gate_reads | disks.READS,
-        allow_cached_facts=True,
-        skipped_with=verify.id,
-    )
-    return Lane((verify, *(replace(step, skipped_with=verify.id) for step in owe), release), final=True)
+    return Lane((verify, *owe, release), final=True)

@@ -17,7 +17,7 @@ from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.expected_votes.procedure import Premise, RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.engine import journal_copies, planning, runs
-from pvefleet.engine.steps import Lane
+from pvefleet.engine.lanes import Lane
 from tests.support.gates import check_name
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage

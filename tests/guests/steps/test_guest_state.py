@@ -14,8 +14,8 @@ from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.steps import Lane
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.guests.steps import guest_state

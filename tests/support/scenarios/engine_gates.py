@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.engine import planning, runs
-from pvefleet.engine.steps import Lane, Step
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import ActionStep, Step
 from tests.support.gates import check_name
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
@@ -39,8 +40,8 @@ def without_gate(procedure: Any, step: str, gate: str) -> Any:
     kind = type(procedure)
 
     def remove_gate(original: Step) -> Step:
-        if original.undo is not None:
-            original = replace(original, undo=remove_gate(original.undo))
+        if isinstance(original, ActionStep) and original.undo:
+            original = replace(original, revert=replace(original.revert, step=remove_gate(original.undo)))
         remaining = tuple(check for check in original.gate if check_name(check) != gate)
         return replace(original, gate=remaining) if original.id.startswith(step) else original
 
