@@ -165,9 +165,10 @@ def test_every_relative_link_in_the_documentation_points_to_an_existing_file_and
     assert broken == []
 
 
-def test_readme_links_to_every_documentation_page() -> None:
-    readme = (ROOT / "README.md").read_text()
-    assert [page.name for page in DOCS if f"(docs/{page.name})" not in readme] == []
+def test_index_of_the_manual_links_to_every_documentation_page() -> None:
+    index = ROOT / "docs/README.md"
+    assert [page.name for page in DOCS if page != index and f"({page.name})" not in index.read_text()] == []
+    assert "(docs/README.md)" in (ROOT / "README.md").read_text()
 
 
 @pytest.mark.parametrize("page", [page for page in DOCS if page.name not in DEVELOPER_PAGES], ids=page_name)
