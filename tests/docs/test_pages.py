@@ -193,7 +193,7 @@ def test_example_in_the_procedures_guide_suggests_a_command() -> None:
 
 def test_procedures_guide_names_every_member_of_the_interface() -> None:
     page = (ROOT / "docs/procedures.md").read_text()
-    members = {name for name in (*vars(Procedure), *Procedure.__annotations__)}
+    members = {*vars(Procedure), *Procedure.__annotations__}
     members |= {field.name for kind in (*get_args(Step), Lane) for field in fields(kind)}
     members |= {policy.name for policy in OnResume}
     members |= Traits.__annotations__.keys()
