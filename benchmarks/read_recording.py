@@ -17,7 +17,7 @@ def main() -> None:
     """Print the snapshot names in the recording that the first argument names."""
     facts = cluster.assemble(recording.load(Path(sys.argv[1]), frozenset({GUEST_CONFIGS})))
     for node in facts.nodes:
-        files = node.guests.files.value if node.guests else None
+        files = node[GUEST_CONFIGS].files.or_none
         for file in files.files if files else ():
             for snapshot in file.conf.snapshots if file.conf else ():
                 print(snapshot.name)

@@ -60,7 +60,7 @@ def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
     # A test guest must not be started again after a failure.
     test_guests = {guest.vmid for guest in guest_inventory(facts).guests if is_test_guest(guest)}
     for node in facts.responding_nodes:
-        local_guests, machine = node.guests_here.value if node.guests_here else None, node.machine.value
+        local_guests, machine = node[GUESTS].listed.or_none, node.machine.or_none
         replicas = _replicas(node)
         if local_guests is None or machine is None or replicas is None:
             continue
@@ -75,10 +75,10 @@ def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
 
 
 def _replicas(node: NodeFacts) -> dict[int, list[LastReplica]] | None:
-    replication = node.replication
-    if replication is None or replication.jobs.value is None or replication.states.kind is ProblemKind.TIMED_OUT:
+    replication = node.get(REPLICATION)
+    if replication is None or not replication.jobs.is_read or replication.states.kind is ProblemKind.TIMED_OUT:
         return None
-    synced = {(state.guest, state.target): state.last_sync for state in replication.states.value or ()}
+    synced = {(state.guest, state.target): state.last_sync for state in replication.states.or_else(())}
     replicas = defaultdict(list)
     for job in replication.jobs.value.jobs:
         replicas[job.guest].append(LastReplica(job.id, job.target, synced.get((job.guest, job.target), 0)))

@@ -143,7 +143,7 @@ def failure_reason(result: CommandResult) -> str:
 
 def _contacts(fleet: Fleet, facts: ClusterFacts) -> dict[str, str]:
     """Return the name and content of the file with the members' addresses and host keys. Prefer a quorate source."""
-    members = {node.name: node.members.value.cluster for node in facts.responding_nodes if node.members.value}
+    members = {node.name: node.members.value.cluster for node in facts.responding_nodes if node.members.or_none}
     quorate_by_node = {
         name: cluster.quorate
         for name, cluster in members.items()

@@ -68,7 +68,7 @@ class OtherClusters:
         """Return *facts* with the other clusters that *reads* requests."""
         names = {item.name for item in reads if isinstance(item, OtherCluster) and not item.standbys}
         if "" in names:
-            records = (seen.value for node in facts.responding_nodes if (seen := node.get(HELD_GUESTS)))
+            records = (seen.or_none for node in facts.responding_nodes if (seen := node.get(HELD_GUESTS)))
             names |= {guest.site for held in records if held for guest in held.values()}
         others = filter(None, map(self._fleet.other_cluster, sorted(names - {""})))
         found = tuple(self._read(other, facts) for other in others)

@@ -12,8 +12,8 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.pve.acme import PRODUCTION, STAGING, STANDALONE, AcmeFacts
-from pvefleet.facts.pve.certificates import CUSTOM_CERTIFICATE
+from pvefleet.facts.pve.acme import ACME, PRODUCTION, STAGING, STANDALONE, AcmeFacts
+from pvefleet.facts.pve.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.findings.acme import ACME_ACCOUNT_OR_PLUGIN_MISSING, ACME_ORDER_FAILED, ACME_ORDER_UNTESTED
 
 _LETS_ENCRYPT_ISSUER = "Let's Encrypt"
@@ -22,7 +22,7 @@ _LETS_ENCRYPT_ISSUER = "Let's Encrypt"
 def acme_report(facts: ClusterFacts) -> AcmeReport:
     """Return the ACME accounts and plugins, each node's ACME configuration, and the problems that block an order."""
     base = certificates_report(facts)
-    configs = [(node, node.acme.value) for node in facts.responding_nodes if node.acme and node.acme.value]
+    configs = [(node, node[ACME].value) for node in facts.responding_nodes if node[ACME].or_none]
     # Accounts and plugins are the same on every member. A node that has yet to join has its own.
     members = {node.name for node in without_unjoined_nodes(facts).nodes}
     first = next((config for node, config in configs if node.name in members), AcmeFacts())
@@ -83,7 +83,7 @@ def untested_order_findings(
     )
     if config is None or config.accounts.get(account) != PRODUCTION:
         return
-    current = node_facts.certificates.file(CUSTOM_CERTIFICATE) if node_facts and node_facts.certificates else None
+    current = node_facts[CERTIFICATES].file(CUSTOM_CERTIFICATE) if node_facts and node_facts.has(CERTIFICATES) else None
     if current is None or _LETS_ENCRYPT_ISSUER not in current.issuer or not set(domains) <= set(current.names):
         message = (
             f"{node} has no successful ACME order for {', '.join(domains)} yet, "
@@ -98,8 +98,8 @@ def untested_order_findings(
 
 def acme_config(facts: ClusterFacts, node: str) -> AcmeFacts | None:
     """Return the ACME configuration of *node*, or None if it was not read."""
-    observation = next((node_facts.acme for node_facts in facts.nodes if node_facts.name == node), None)
-    return observation.value if observation else None
+    observation = next((node_facts.get(ACME) for node_facts in facts.nodes if node_facts.name == node), None)
+    return observation.or_none if observation else None
 
 
 def has_account(facts: ClusterFacts, *, node: str, account: str, directory: str) -> Verdict:

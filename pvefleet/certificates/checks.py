@@ -24,7 +24,13 @@ from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.pve.certificates import CUSTOM_CERTIFICATE, NODE_CERTIFICATE, Certificate, CertificateFacts
+from pvefleet.facts.pve.certificates import (
+    CERTIFICATES,
+    CUSTOM_CERTIFICATE,
+    NODE_CERTIFICATE,
+    Certificate,
+    CertificateFacts,
+)
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.pve.key_pairs import CA_KEY, KeyRole
 from pvefleet.findings.certificates import (
@@ -61,7 +67,7 @@ _AREAS = ("NOD", "PMX", "CLK", "OUT", CONF_FAILS_RESTART)
 def certificates_report(facts: ClusterFacts) -> CertificatesReport:
     """Return the report of all certificates that were read, with their findings."""
     rows = [
-        _row(node, found, file) for node, found in _nodes(facts) for file in found.files.value or () if file.expires_at
+        _row(node, found, file) for node, found in _nodes(facts) for file in found.files.or_else(()) if file.expires_at
     ]
     status = [finding for finding in cluster_findings(facts, membership(facts)) if finding.code.startswith(_AREAS)]
     findings = [*status, *certificate_findings(facts)]
@@ -80,34 +86,34 @@ def certificate_findings(facts: ClusterFacts) -> Iterator[Finding]:
     for node, certificates in _nodes(facts):
         # The usual fixes would be refused, or would silently replace an incomplete CA.
         ca_fix = RESTORE_CA if _ca_fault(certificates) else ()
-        for certificate in certificates.files.value or ():
+        for certificate in certificates.files.or_else(()):
             yield from _expiry_findings(node, certificate, () if certificate.path == CUSTOM_CERTIFICATE else ca_fix)
         yield from _proxy_findings(node, certificates, ca_fix)
-        if certificates.signed.value is False:
+        if certificates.signed.or_none is False:
             message = f"{NODE_CERTIFICATE} on {node.name} is not signed by the cluster CA"
             yield CERTIFICATE_NOT_SIGNED_BY_CA.finding(node.name, message, fix=ca_fix)
         yield from node_health.unread_source_findings(node, (certificates.files,))
 
 
 def _nodes(facts: ClusterFacts) -> Iterator[tuple[NodeFacts, CertificateFacts]]:
-    return ((node, node.certificates) for node in facts.responding_nodes if node.certificates)
+    return ((node, node[CERTIFICATES]) for node in facts.responding_nodes if node.has(CERTIFICATES))
 
 
 def _ca_fault(certificates: CertificateFacts) -> str:
     """Return what is wrong with either half of the CA, or an empty string if no fault is known."""
-    if Certificate(CA_CERTIFICATE) in (certificates.files.value or ()):
+    if Certificate(CA_CERTIFICATE) in certificates.files.or_else(()):
         return f"{CA_CERTIFICATE} is missing"
     pair = certificates.broken_keys.get(KeyRole.CA)
     return describe_key_fault(pair) if pair else ""
 
 
 def _fingerprint(node: NodeFacts) -> str:
-    served = node.certificates.served.value if node.certificates else None
+    served = node[CERTIFICATES].served.or_none
     return served.fingerprint if served else ""
 
 
 def _row(node: NodeFacts, certificates: CertificateFacts, certificate: Certificate) -> CertificateRow:
-    served, ends = certificates.served.value, certificate.expires_at or 0.0
+    served, ends = certificates.served.or_none, certificate.expires_at or 0.0
     authority = certificate.path == CA_CERTIFICATE
     return CertificateRow(
         node="" if authority else node.name,
@@ -124,7 +130,7 @@ def _row(node: NodeFacts, certificates: CertificateFacts, certificate: Certifica
 
 def _days_left(node: NodeFacts, ends: float) -> float:
     """Return the days until *ends* by the node's own clock, which decides what the node considers valid."""
-    return (ends - (node.machine.value.clock if node.machine.value else 0.0)) / _DAY
+    return (ends - (node.machine.value.clock if node.machine.or_none else 0.0)) / _DAY
 
 
 def _ca_findings(facts: ClusterFacts) -> Iterator[Finding]:
@@ -135,7 +141,7 @@ def _ca_findings(facts: ClusterFacts) -> Iterator[Finding]:
     authorities = [
         (node, authority)
         for node, found in _nodes(facts)
-        if (authority := found.file(CA_CERTIFICATE)) and node.machine.value
+        if (authority := found.file(CA_CERTIFICATE)) and node.machine.or_none
     ]
     if authorities:
         days, subject = min(
@@ -171,7 +177,7 @@ def _expiry_findings(node: NodeFacts, certificate: Certificate, ca_fix: Fix) -> 
     if certificate.expires_at is None:
         message = f"certificate {certificate.path} is missing on {node.name}"
         yield CERTIFICATE_MISSING.finding(node.name, message, fix=ca_fix)
-    elif node.machine.value:
+    elif node.machine.or_none:
         days = _days_left(node, certificate.expires_at)
         if days <= CRITICAL_DAYS or (days <= warning_days(certificate.path) and certificate.path != CA_CERTIFICATE):
             code = CERTIFICATE_EXPIRED if days <= CRITICAL_DAYS else CERTIFICATE_EXPIRES_SOON
@@ -181,7 +187,7 @@ def _expiry_findings(node: NodeFacts, certificate: Certificate, ca_fix: Fix) -> 
 
 
 def _proxy_findings(node: NodeFacts, certificates: CertificateFacts, ca_fix: Fix) -> Iterator[Finding]:
-    expected, served = certificates.expected, certificates.served.value
+    expected, served = certificates.expected, certificates.served.or_none
     if is_unread_due_to_load(node, certificates.served) or certificates.served.kind is ProblemKind.NOT_READ:
         yield from node_health.unread_source_findings(node, (certificates.served,))
         return
@@ -211,7 +217,7 @@ def _expiry_text(days: float) -> str:
 def certificate_fingerprint(facts: ClusterFacts, node: str, path: str) -> str | None:
     """Return the fingerprint of the certificate at *path* on *node*: "" if it is missing, None if it was not read."""
     certificates = _certificates_of(facts, node)
-    if certificates is None or certificates.files.value is None:
+    if certificates is None or not certificates.files.is_read:
         return None
     certificate = certificates.file(path)
     return certificate.fingerprint if certificate else ""
@@ -237,7 +243,7 @@ def ca_can_sign(facts: ClusterFacts, *, node: str) -> Verdict:
     if certificates and certificates.keys and certificates.keys.problem:
         return unmet(f"{CA_KEY} could not be read on {node}")
     authority = certificates.file(CA_CERTIFICATE) if certificates else None
-    machine = next((node_facts.machine.value for node_facts in facts.nodes if node_facts.name == node), None)
+    machine = next((node_facts.machine.or_none for node_facts in facts.nodes if node_facts.name == node), None)
     if authority is None or authority.expires_at is None or machine is None:
         return unmet(f"{CA_CERTIFICATE} could not be read on {node}")
     if authority.expires_at - machine.clock < _SIGNING_DAYS * _DAY:
@@ -270,7 +276,7 @@ def has_custom_certificate(facts: ClusterFacts, *, node: str, wanted: str) -> Ve
 def is_signed_by_cluster_ca(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the node certificate of *node* is signed by the current cluster CA."""
     certificates = _certificates_of(facts, node)
-    if certificates is None or certificates.signed.value is None:
+    if certificates is None or not certificates.signed.is_read:
         return unmet(f"{NODE_CERTIFICATE} on {node} could not be read")
     return MET if certificates.signed.value else unmet(f"{NODE_CERTIFICATE} on {node} is not signed by the cluster CA")
 
@@ -278,7 +284,7 @@ def is_signed_by_cluster_ca(facts: ClusterFacts, *, node: str) -> Verdict:
 def proxy_serves_certificate(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that pveproxy on *node* serves the expected certificate."""
     certificates = _certificates_of(facts, node)
-    expected, served = (certificates.expected, certificates.served.value) if certificates else (None, None)
+    expected, served = (certificates.expected, certificates.served.or_none) if certificates else (None, None)
     if expected is None or served is None:
         return unmet(f"pveproxy on {node} does not serve a certificate")
     if expected.fingerprint != served.fingerprint:
@@ -287,4 +293,4 @@ def proxy_serves_certificate(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def _certificates_of(facts: ClusterFacts, node: str) -> CertificateFacts | None:
-    return next((node_facts.certificates for node_facts in facts.nodes if node_facts.name == node), None)
+    return next((node_facts.get(CERTIFICATES) for node_facts in facts.nodes if node_facts.name == node), None)

@@ -8,6 +8,7 @@ from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.certificates import CERTIFICATES
 from pvefleet.facts.pve.key_pairs import KeyPair, KeyRole, KeyState
 from pvefleet.findings.certificates import PRIVATE_KEY_UNUSABLE
 
@@ -76,16 +77,17 @@ def key_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each unusable private key. A key that all nodes of a cluster share is reported once."""
     reported: set[tuple[KeyPair, str]] = set()
     for node in facts.responding_nodes:
-        if node.certificates is None or node.certificates.keys is None:
+        keys = node[CERTIFICATES].keys
+        if not node.has(CERTIFICATES) or keys is None:
             continue
-        yield from unread_source_findings(node, (node.certificates.keys,))
-        for pair in node.certificates.broken_keys.values():
-            shared = pair.role in _CLUSTER_WIDE and node.conf_cluster_file.value is not None
+        yield from unread_source_findings(node, (keys,))
+        for pair in node[CERTIFICATES].broken_keys.values():
+            shared = pair.role in _CLUSTER_WIDE and node.conf_cluster_file.is_read
             subject = (facts.cluster or node.name) if shared else node.name
             if (pair, subject) not in reported:
                 reported.add((pair, subject))
                 message = describe_key_fault(pair, "" if shared else node.name)
-                fix = RESTORE_CA if _needs_broken_ca(pair, node.certificates.broken_keys) else key_fix(pair)
+                fix = RESTORE_CA if _needs_broken_ca(pair, node[CERTIFICATES].broken_keys) else key_fix(pair)
                 yield PRIVATE_KEY_UNUSABLE.finding(subject, message, fix=fix)
 
 

@@ -9,7 +9,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import count, span
 from pvefleet.core.release import VERSION
-from pvefleet.facts.agent.black_box import LAST_SEEN, LastGuest, LastReplica, LastSeen
+from pvefleet.facts.agent.black_box import BLACK_BOX, LAST_SEEN, LastGuest, LastReplica, LastSeen
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.agent import AGENT_VERSION_DIFFERS, BLACK_BOX_GUEST_STATES, BLACK_BOX_STALE
 
@@ -40,8 +40,8 @@ def _newest_records(facts: ClusterFacts) -> dict[str, tuple[LastSeen, NodeFacts]
     all_records = [
         (record, holder)
         for holder in facts.responding_nodes
-        if holder.last_seen
-        for record in holder.last_seen.value or ()
+        if (box := holder.get(BLACK_BOX))
+        for record in box.or_else(())
     ]
     cluster_records = [
         pair
@@ -66,14 +66,14 @@ def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:
             )
             yield AGENT_VERSION_DIFFERS.finding(node.name, message)
         box = f"the black box (cluster state record) on {node.name}"
-        if node.machine.value and min(node.agent.age, node.machine.value.uptime) > _STALE_SECONDS:
+        if node.machine.or_none and min(node.agent.age, node.machine.value.uptime) > _STALE_SECONDS:
             yield BLACK_BOX_STALE.finding(node.name, f"{box} has not been updated for {span(node.agent.age)}")
-        elif node.last_seen and node.last_seen.problem:
-            yield BLACK_BOX_STALE.finding(node.name, f"{box} could not be read: {node.last_seen.problem.message}")
+        elif (records := node.get(BLACK_BOX)) and records.problem:
+            yield BLACK_BOX_STALE.finding(node.name, f"{box} could not be read: {records.problem.message}")
 
 
 def _last_seen_finding(name: str, record: LastSeen, holder: NodeFacts) -> Finding:
-    machine = holder.machine.value
+    machine = holder.machine.or_none
     when = f"{span(max(0.0, machine.clock - record.at))} ago" if machine else f"at {_format_timestamp(record.at)}"
     running = sum(guest.state == "running" for guest in record.guests)
     guests = count(len(record.guests), "guest")

@@ -13,6 +13,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, observations_at
+from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.findings import ceph
 
 _CLUSTER_WIDE = ("ceph.status", "ceph.osds", "ceph.hosts", "ceph.noout_by")
@@ -39,7 +40,7 @@ _ROTATE_KEYS = (
 def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the faults of Ceph, or the reason why its state is unknown."""
     yield from _silence_findings(facts)
-    status = ceph_health.status_and_osd_map(facts)[0].value
+    status = ceph_health.status_and_osd_map(facts)[0].or_none
     down = down_osds(facts)
     if status is None:
         yield from _osd_findings(facts, down, [])
@@ -78,7 +79,7 @@ def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def unread_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the failures of the queries that no monitor has answered. One answer is enough."""
-    nodes = [node for node in facts.responding_nodes if node.ceph and node.ceph.daemons.value]
+    nodes = [node for node in facts.responding_nodes if node[CEPH].daemons.or_none]
     for path in _CLUSTER_WIDE:
         if all(seen.problem for node in nodes for seen in observations_at(node, (path,))):
             for node in nodes:
@@ -102,7 +103,7 @@ def describe_silence(facts: ClusterFacts) -> str:
 
 def down_osds(facts: ClusterFacts) -> dict[int, str]:
     """Return the OSDs that are down, each with its node; the node is empty if it is unknown."""
-    dump, hosts = ceph_health.status_and_osd_map(facts)[1].value, ceph_health.osd_hosts(facts)
+    dump, hosts = ceph_health.status_and_osd_map(facts)[1].or_none, ceph_health.osd_hosts(facts)
     return {osd.id: hosts.get(osd.id, "") for osd in (dump.osds if dump else ()) if not osd.is_up}
 
 
@@ -121,7 +122,7 @@ def down_monitors(facts: ClusterFacts, status: CephStatus) -> dict[str, str]:
 
 def _silent_monitor_nodes(facts: ClusterFacts) -> list[NodeFacts]:
     """Return the monitor nodes on which Ceph timed out although the node is not slow; none if Ceph answered."""
-    if any(seen.value is not None for node in facts.responding_nodes for seen in observations_at(node, _CLUSTER_WIDE)):
+    if any(seen.is_read for node in facts.responding_nodes for seen in observations_at(node, _CLUSTER_WIDE)):
         return []
     return [
         node
@@ -138,7 +139,7 @@ def _silence_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield ceph.NO_MONITOR_QUORUM.finding(
             _cluster(facts), message, evidence, node=_silent_monitor_nodes(facts)[0].name
         )
-    is_queried = any(node.ceph and node.ceph.status for node in facts.responding_nodes)
+    is_queried = any(node.has(CEPH) and node[CEPH].status for node in facts.responding_nodes)
     if not is_queried and (hosts := sorted(set(ceph_health.osd_hosts(facts).values()))):
         message = f"could not read ceph status: {hosts[0]} has OSDs, but no responding node has a Ceph monitor"
         yield ceph.NO_MONITOR_READ.finding(hosts[0], message)

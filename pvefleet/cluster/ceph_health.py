@@ -15,7 +15,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.storage.ceph import CephDaemons, CephFacts
+from pvefleet.facts.runs.held_run import RUNS
+from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP, CephDaemons, CephFacts
 from pvefleet.findings.ceph import NOOUT_STILL_SET
 
 T = TypeVar("T")
@@ -32,9 +33,9 @@ def ceph_daemons_of(facts: ClusterFacts, node: str) -> CephDaemons | None:
     """Return the OSDs and monitors of *node*, or None if they were not read."""
     return next(
         (
-            node_facts.ceph.daemons.value
+            node_facts[CEPH].daemons.or_none
             for node_facts in facts.responding_nodes
-            if node_facts.name == node and node_facts.ceph
+            if node_facts.name == node and node_facts.has(CEPH)
         ),
         None,
     )
@@ -46,7 +47,7 @@ def osd_hosts(facts: ClusterFacts) -> dict[int, str]:
     The directory is empty if the disk was dead at boot. A CRUSH host that is no known node keeps its own name.
     """
     names = {node.pve_name: node.name for node in facts.nodes}
-    tree = _first_answer(ceph.hosts for ceph in _queried_ceph_facts(facts)).value or ()
+    tree = _first_answer(ceph.hosts for ceph in _queried_ceph_facts(facts)).or_else(())
     hosts = {osd: names.get(host.name, host.name) for host in tree for osd in host.osds}
     for node in facts.responding_nodes:
         if node_daemons := ceph_daemons_of(facts, node.name):
@@ -82,7 +83,7 @@ def is_ceph_healthy(facts: ClusterFacts) -> Verdict:
 def all_monitors_in_quorum(facts: ClusterFacts) -> Verdict:
     """Check that all Ceph monitors are in quorum."""
     status, _ = status_and_osd_map(facts)
-    if status.value is None:
+    if not status.is_read:
         return _all_answered(status)
     in_quorum, total = len(status.value.quorum_names), status.value.monitors
     return MET if in_quorum >= total else unmet(f"only {in_quorum} of {total} Ceph monitors are in quorum")
@@ -91,7 +92,7 @@ def all_monitors_in_quorum(facts: ClusterFacts) -> Verdict:
 def are_osds_up(facts: ClusterFacts, *, before: Collection[int] | None = None) -> Verdict:
     """Check that the OSDs in *before* are up and in. Without *before*, check that every OSD that is in is also up."""
     _, dump = status_and_osd_map(facts)
-    if dump.value is None:
+    if not dump.is_read:
         return _all_answered(dump)
     osds = {osd.id: osd for osd in dump.value.osds}
     wanted = {number for number, osd in osds.items() if osd.is_in} if before is None else before
@@ -105,7 +106,7 @@ def are_osds_up(facts: ClusterFacts, *, before: Collection[int] | None = None) -
 def active_osd_ids(facts: ClusterFacts) -> tuple[int, ...]:
     """Return the OSDs that are up and in."""
     _, dump = status_and_osd_map(facts)
-    return tuple(osd.id for osd in dump.value.osds if osd.is_up and osd.is_in) if dump.value else ()
+    return tuple(osd.id for osd in dump.value.osds if osd.is_up and osd.is_in) if dump.or_none else ()
 
 
 def all_pgs_clean(facts: ClusterFacts, *, tolerated: Collection[str] = ()) -> Verdict:
@@ -115,7 +116,7 @@ def all_pgs_clean(facts: ClusterFacts, *, tolerated: Collection[str] = ()) -> Ve
         tolerated: states that count as ``clean``.
     """
     status, _ = status_and_osd_map(facts)
-    if status.value is None:
+    if not status.is_read:
         return _all_answered(status)
     if status.value.has_manager is False:
         return unmet("Ceph has no active manager, so the state of its placement groups is unknown")
@@ -132,7 +133,7 @@ def has_ok_to_stop_answer(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet(f"could not determine whether {node} runs Ceph OSDs or monitors")
     if not runs_ceph_daemons(facts, node):
         return MET
-    stop_check = next(node_facts.ceph_stop for node_facts in facts.responding_nodes if node_facts.name == node)
+    stop_check = next(node_facts.get(CEPH_STOP) for node_facts in facts.responding_nodes if node_facts.name == node)
     if stop_check is None:
         return unmet(f"the Ceph ok-to-stop check was not run for {node}")
     return _all_answered(
@@ -149,20 +150,22 @@ def is_ok_to_stop(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def is_stop_not_refused(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that none of Ceph's answers refuses to stop *node*. A missing answer does not hide another one."""
-    stop_check = next((node_facts.ceph_stop for node_facts in facts.responding_nodes if node_facts.name == node), None)
-    osds = stop_check.osds.value if stop_check and stop_check.osds else None
+    stop_check = next(
+        (node_facts.get(CEPH_STOP) for node_facts in facts.responding_nodes if node_facts.name == node), None
+    )
+    osds = stop_check.osds.or_none if stop_check and stop_check.osds else None
     if osds is not None and osds.unknown_pgs:
         return unmet(f"Ceph has {count(osds.unknown_pgs, 'placement group')} in an unknown state")
     if osds is not None and not osds.ok_to_stop:
         return unmet(f"stopping the OSDs on {node} would take {count(osds.num_not_ok_pgs, 'placement group')} offline")
-    refusal = stop_check.monitors.value if stop_check and stop_check.monitors else ""
+    refusal = stop_check.monitors.or_none if stop_check and stop_check.monitors else ""
     return unmet(f"the Ceph monitors would lose quorum without {node}: {refusal}") if refusal else MET
 
 
 def is_noout_set(facts: ClusterFacts) -> Verdict:
     """Check that the ``noout`` flag is set, by pvefleet or by anyone else."""
     _, dump = status_and_osd_map(facts)
-    if dump.value is None:
+    if not dump.is_read:
         return _all_answered(dump)
     return MET if NOOUT in dump.value.flags else unmet("the Ceph noout flag is not set")
 
@@ -170,22 +173,22 @@ def is_noout_set(facts: ClusterFacts) -> Verdict:
 def is_own_noout_cleared(facts: ClusterFacts) -> Verdict:
     """Check that no pvefleet run has left ``noout`` set. A flag that was set outside pvefleet is ignored."""
     set_by = _first_answer(ceph.noout_by for ceph in _queried_ceph_facts(facts))
-    if set_by.value is None:
+    if not set_by.is_read:
         return _all_answered(set_by)
     return unmet(f"the Ceph noout flag is still set (set by {set_by.value})") if set_by.value else MET
 
 
 def noout_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding if a pvefleet run has left ``noout`` set, unless a run is still open and will unset it."""
-    if any(node.held_run and node.held_run.value for node in facts.responding_nodes):
+    if any(node[RUNS].or_none for node in facts.responding_nodes):
         return
-    set_by = _first_answer(ceph.noout_by for ceph in _queried_ceph_facts(facts)).value
+    set_by = _first_answer(ceph.noout_by for ceph in _queried_ceph_facts(facts)).or_none
     if set_by and is_noout_set(facts).met:
         yield NOOUT_STILL_SET.finding(monitor_nodes(facts)[0], f"the Ceph noout flag is still set (set by {set_by})")
 
 
 def _queried_ceph_facts(facts: ClusterFacts) -> Iterator[CephFacts]:
-    return (node.ceph for node in facts.responding_nodes if node.ceph and node.ceph.status)
+    return (node[CEPH] for node in facts.responding_nodes if node.has(CEPH) and node[CEPH].status)
 
 
 def status_and_osd_map(facts: ClusterFacts) -> tuple[Seen[CephStatus], Seen[OsdDump]]:
@@ -198,12 +201,12 @@ def status_and_osd_map(facts: ClusterFacts) -> tuple[Seen[CephStatus], Seen[OsdD
 def _first_answer(observations: Iterator[Seen[T] | None]) -> Seen[T]:
     """Return the first observation that has a value, or else the first one, whose problem explains why none has."""
     present = [seen for seen in observations if seen is not None]
-    return next((seen for seen in present if seen.value is not None), present[0] if present else Seen("ceph"))
+    return next((seen for seen in present if seen.is_read), present[0] if present else Seen("ceph"))
 
 
 def _all_answered(*observations: Seen[Any]) -> Verdict:
     """Return an unmet verdict for the first observation without a value, or ``MET`` if all have one."""
-    unanswered = next((seen for seen in observations if seen.value is None), None)
+    unanswered = next((seen for seen in observations if not seen.is_read), None)
     if unanswered is None:
         return MET
     reason = unanswered.problem.message if unanswered.problem else "no monitor node could be read"

@@ -12,6 +12,8 @@ from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
 
 HA_FRESH_SECONDS = 15.0
 """An LRM that holds its lock updates its status every 10 s. An older status means that it has missed a cycle."""
@@ -45,7 +47,7 @@ def all_nodes_are_members(facts: ClusterFacts) -> Verdict:
         return unmet("corosync.conf could not be read on any node")
     all_ids = {peer.nodeid for peer in members.peers}
     for node in facts.nodes:
-        status = node.quorum.value
+        status = node.quorum.or_none
         if status is None:
             return unmet(f"corosync on {node.name} is not responding")
         missing = sorted(all_ids - {member.nodeid for member in status.members})
@@ -54,7 +56,7 @@ def all_nodes_are_members(facts: ClusterFacts) -> Verdict:
             return unmet(f"the corosync membership of {node.name} does not include {names}")
         if not status.quorate:
             return unmet(f"{node.name} is not quorate")
-    rings = {node.quorum.value.ring_id for node in facts.nodes if node.quorum.value}
+    rings = {node.quorum.value.ring_id for node in facts.nodes if node.quorum.or_none}
     if len(rings) == 1:
         return MET
     return unmet(f"the nodes report different corosync ring IDs: {', '.join(sorted(rings))}")
@@ -67,7 +69,7 @@ def is_complete_or_standalone(facts: ClusterFacts) -> Verdict:
 
 def ring_ids(facts: ClusterFacts) -> Hashable:
     """Return each node's ring ID. The IDs change with every new membership, so they also reveal a brief one."""
-    return tuple((node.name, node.quorum.value.ring_id if node.quorum.value else None) for node in facts.nodes)
+    return tuple((node.name, node.quorum.value.ring_id if node.quorum.or_none else None) for node in facts.nodes)
 
 
 def all_links_connected(facts: ClusterFacts, *, node: str = "") -> Verdict:
@@ -97,7 +99,11 @@ def all_run_same_config(facts: ClusterFacts) -> Verdict:
     digests: dict[str, str] = {}
     versions: dict[str, int | None] = {}
     for node in facts.nodes:
-        local_file, cluster_file, cmap = node.conf_running_file.value, node.conf_cluster_file.value, node.cmap.value
+        local_file, cluster_file, cmap = (
+            node.conf_running_file.or_none,
+            node.conf_cluster_file.or_none,
+            node.cmap.or_none,
+        )
         if local_file is None or cluster_file is None:
             unread = node.conf_running_file if local_file is None else node.conf_cluster_file
             return unmet(f"{unread.source} on {node.name} could not be read")
@@ -125,8 +131,8 @@ def all_configs_valid(facts: ClusterFacts) -> Verdict:
 def is_config_valid(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that corosync on *node* would start with its current corosync.conf."""
     node_facts = facts.find_node(node)
-    seen = node_facts.corosync_start.conf_test if node_facts and node_facts.corosync_start else None
-    test = seen.value if seen else None
+    seen = node_facts[COROSYNC_START].conf_test if node_facts and node_facts.has(COROSYNC_START) else None
+    test = seen.or_none if seen else None
     if test is None:
         reason = f": {seen.problem.message}" if seen and seen.problem else ""
         return unmet(f"could not validate corosync.conf on {node} with corosync -t{reason}")
@@ -140,8 +146,8 @@ def has_space_for_corosync(facts: ClusterFacts, *, node: str) -> Verdict:
     corosync starts and joins the cluster, but no local client can connect: neither its tools, nor pmxcfs, nor the LRM.
     """
     node_facts = facts.find_node(node)
-    start = node_facts.corosync_start if node_facts else None
-    if start is None or start.free_disk.value is None or start.free_shm.value is None:
+    start = node_facts.get(COROSYNC_START) if node_facts else None
+    if start is None or not start.free_disk.is_read or not start.free_shm.is_read:
         return unmet(f"the free space on the disk or in /dev/shm of {node} is unknown")
     if start.free_disk.value < _MIN_FREE_DISK:
         return failed_permanently(f"the disk of {node} is full, so corosync could not write its state files")
@@ -159,7 +165,9 @@ def has_cluster_authkey(facts: ClusterFacts, *, node: str) -> Verdict:
     check also passes if no node has a key: the cluster then runs without one.
     """
     keys = {
-        node_facts.name: node_facts.corosync_start.authkey for node_facts in facts.nodes if node_facts.corosync_start
+        node_facts.name: node_facts[COROSYNC_START].authkey
+        for node_facts in facts.nodes
+        if node_facts.has(COROSYNC_START)
     }
     own_key = keys.get(node)
     if own_key is None or (own_key.problem and own_key.kind is not ProblemKind.ABSENT):
@@ -167,8 +175,8 @@ def has_cluster_authkey(facts: ClusterFacts, *, node: str) -> Verdict:
     for name, key in keys.items():
         if key.problem and key.kind is not ProblemKind.ABSENT:
             return unmet(f"/etc/corosync/authkey on {name} could not be read")
-        if key.value != own_key.value:
-            missing_on = node if own_key.value is None else name if key.value is None else ""
+        if key.or_none != own_key.or_none:
+            missing_on = node if not own_key.is_read else name if not key.is_read else ""
             problem = f"is missing on {missing_on}" if missing_on else f"differs between {node} and {name}"
             return failed_permanently(
                 f"/etc/corosync/authkey {problem}: {node} could not rejoin the cluster after a corosync restart"
@@ -187,15 +195,15 @@ def has_corosync_restarted(facts: ClusterFacts, *, node: str, since: str) -> Ver
 def corosync_start_id(facts: ClusterFacts, node: str) -> str | None:
     """Return an ID of the corosync process on *node*, made of boot ID and start tick, or None if it is unknown."""
     node_facts = facts.find_node(node)
-    machine = node_facts.machine.value if node_facts else None
-    start = node_facts.corosync.started.value if node_facts and node_facts.corosync else None
+    machine = node_facts.machine.or_none if node_facts else None
+    start = node_facts[COROSYNC].started.or_none if node_facts else None
     return f"{machine.boot_id} {start}" if machine and start is not None else None
 
 
 def explain_unknown_start(facts: ClusterFacts, node: str) -> str:
     """Explain why :func:`corosync_start_id` returns None for *node*."""
     node_facts = facts.find_node(node)
-    observations = (node_facts.machine, node_facts.corosync.started) if node_facts and node_facts.corosync else ()
+    observations = (node_facts.machine, node_facts[COROSYNC].started) if node_facts and node_facts.has(COROSYNC) else ()
     problem = next((seen.problem for seen in observations if seen.problem), None)
     return f"the start time of corosync on {node} is unknown: {problem.message if problem else 'it could not be read'}"
 
@@ -205,7 +213,7 @@ def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
     if not node:
         return unmet("no reachable node is quorate, so /etc/pve is read-only")
     node_facts = facts.find_node(node)
-    state = node_facts.pmxcfs.value if node_facts else None
+    state = node_facts.pmxcfs.or_none if node_facts else None
     if node_facts and node_facts.pmxcfs.kind is ProblemKind.TIMED_OUT:
         # A busy node may respond at the next poll.
         return Verdict(False, f"reading /etc/pve on {node} timed out", transient=True)
@@ -213,7 +221,7 @@ def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet(f"/etc/pve on {node} could not be read")
     if not state.mounted:
         return unmet(f"/etc/pve is not mounted on {node}")
-    if node_facts and (seen := node_facts.get(DATABASE_ERROR)) and seen.value:
+    if node_facts and (seen := node_facts.get(DATABASE_ERROR)) and seen.or_none:
         return unmet(f"pmxcfs on {node} rejects all writes until it is restarted ({seen.value})")
     return MET if state.writable else unmet(f"/etc/pve on {node} is read-only")
 
@@ -278,12 +286,10 @@ def armed_nodes(facts: ClusterFacts) -> tuple[str, ...]:
 def describe_watchdog(facts: ClusterFacts, name: str) -> str:
     """Describe the watchdog state of a node that :func:`armed_nodes` returned."""
     node = facts.find_node(name)
-    watchdog = node.ha.watchdog.value if node and node.ha else None
+    watchdog = node[HA].watchdog.or_none if node else None
     return f"the HA watchdog on {name} is armed" if watchdog else f"the state of the HA watchdog on {name} is unknown"
 
 
 def nodes_with_released_watchdog(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes that report their own watchdog as not armed."""
-    return tuple(
-        node.name for node in facts.nodes if node.ha and node.ha.watchdog.value and not node.ha.watchdog.value.armed
-    )
+    return tuple(node.name for node in facts.nodes if node[HA].watchdog.or_none and not node[HA].watchdog.value.armed)

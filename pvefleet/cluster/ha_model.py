@@ -15,8 +15,8 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import Membership, in_no_cluster, membership
 from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES, RULE_CHANGES_NEED_RESOURCES_IN, pve_release
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.pve.ha import HaFiles, HaUnits, Watchdog
+from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.pve.ha import HA, HaFiles, HaUnits, Watchdog
 
 HA_STATUS_MAX_AGE = 30.0
 """A CRM or LRM whose status is older than this is presumed dead, as in ``ha-manager status``."""
@@ -76,12 +76,12 @@ class HaModel:
     files: HaFiles | None
     manager: ManagerStatus | None
     manager_age: float | None
-    resources: Mapping[str, HaResource] | None
+    resources: Seen[Mapping[str, HaResource]]
     services: Mapping[str, ServiceStatus]
-    groups: Mapping[str, HaGroup] | None
-    rules: tuple[HaRule, ...] | None
+    groups: Seen[Mapping[str, HaGroup]]
+    rules: Seen[tuple[HaRule, ...]]
     node_states: Mapping[str, str]
-    guests: Mapping[int, tuple[str, str]] | None
+    guests: Seen[Mapping[int, tuple[str, str]]]
     lrms: tuple[HaNode, ...]
     major_versions: Mapping[str, int]
     rule_changes_need_resources: bool = False
@@ -94,7 +94,7 @@ class HaModel:
     @property
     def has_resources(self) -> bool:
         """Whether the files that were read contain any HA resource."""
-        return bool(self.resources) or bool(self.services)
+        return bool(self.resources.or_none) or bool(self.services)
 
     @property
     def has_active_master(self) -> bool:
@@ -102,16 +102,17 @@ class HaModel:
         return self.manager_age is not None and self.manager_age <= HA_STATUS_MAX_AGE
 
     @property
-    def available_nodes(self) -> frozenset[str] | None:
-        """The nodes on which HA could start a guest, or None if unknown.
+    def available_nodes(self) -> Seen[frozenset[str]]:
+        """The nodes on which HA could start a guest.
 
         These are the nodes that the CRM reports as online or, without an active CRM, the corosync members.
         """
+        nodes: frozenset[str] | None = None
         if self.has_active_master and self.node_states:
-            return frozenset(node for node, state in self.node_states.items() if state == "online")
-        if all(lrm.member is None for lrm in self.lrms):
-            return None
-        return frozenset(lrm.name for lrm in self.lrms if lrm.member)
+            nodes = frozenset(node for node, state in self.node_states.items() if state == "online")
+        elif any(lrm.member is not None for lrm in self.lrms):
+            nodes = frozenset(lrm.name for lrm in self.lrms if lrm.member)
+        return Seen.derived("the cluster membership", nodes)
 
     @property
     def all_support_rules(self) -> bool | None:
@@ -133,13 +134,13 @@ class HaModel:
         """
         if not self.rule_changes_need_resources:
             return ()
-        sids = next((rule.resources for rule in self.rules or () if rule.id == name), ())
-        are_managed = sids and all(sid in (self.resources or ()) for sid in sids)
+        sids = next((rule.resources for rule in self.rules.or_else(()) if rule.id == name), ())
+        are_managed = sids and all(sid in self.resources.or_else(()) for sid in sids)
         return (f"--resources={','.join(sorted(sids))}",) if are_managed else ()
 
     def owner(self, vmid: int | None) -> tuple[str, str] | None:
         """Return the node and type of a guest, or None if it does not exist or the guest list was not read."""
-        return None if vmid is None or self.guests is None else self.guests.get(vmid)
+        return None if vmid is None or not self.guests.is_read else self.guests.value.get(vmid)
 
 
 @cached_per_facts
@@ -150,23 +151,30 @@ def build_ha_model(facts: ClusterFacts) -> HaModel:
     source = _source_node(facts, members)
     files = _ha_files(source)
     manager = _manager_status(files, aliases)
-    resources = files.resources.value if files else None
+    resources = files.resources.or_none if files else None
     agents = _ha_nodes(facts, members, files, manager, aliases)
     manager = with_inferred_disarm(manager, agents, files.present if files else ())
-    groups = files.groups.value if files else None
-    rules = files.rules.value if files else None
+    groups = files.groups.or_none if files else None
+    rules = files.rules.or_none if files else None
     return HaModel(
         source_node=source.name if source else "",
         quorate=members.main.quorate if members.main else None,
         files=files,
         manager=manager,
         manager_age=_manager_age(facts, files, manager),
-        resources=None if resources is None else {resource.sid: resource for resource in resources},
+        resources=Seen.derived(
+            "the HA resources", None if resources is None else {resource.sid: resource for resource in resources}
+        ),
         services={service.sid: service for service in manager.services} if manager else {},
-        groups=None if groups is None else {group.name: _with_inventory_names(group, aliases) for group in groups},
-        rules=None if rules is None else tuple(_with_inventory_names(rule, aliases) for rule in rules),
+        groups=Seen.derived(
+            "the HA groups",
+            None if groups is None else {group.name: _with_inventory_names(group, aliases) for group in groups},
+        ),
+        rules=Seen.derived(
+            "the HA rules", None if rules is None else tuple(_with_inventory_names(rule, aliases) for rule in rules)
+        ),
         node_states=dict(manager.node_status) if manager else {},
-        guests=_guest_owners(facts, source, aliases),
+        guests=Seen.derived("the guest list", _guest_owners(facts, source, aliases)),
         lrms=agents,
         major_versions={
             node.name: major for node in facts.responding_nodes if (major := _major_version(node)) is not None
@@ -199,11 +207,11 @@ def _source_node(facts: ClusterFacts, members: Membership) -> NodeFacts | None:
 
 
 def _ha_files(node: NodeFacts | None) -> HaFiles | None:
-    return node.ha.files.value if node and node.ha else None
+    return node[HA].files.or_none if node else None
 
 
 def _manager_status(files: HaFiles | None, aliases: Mapping[str, str]) -> ManagerStatus | None:
-    manager = files.manager.value if files else None
+    manager = files.manager.or_none if files else None
     if manager is None or not aliases:
         return manager
     return replace(
@@ -233,7 +241,7 @@ def _guest_owners(
     facts: ClusterFacts, source: NodeFacts | None, aliases: Mapping[str, str]
 ) -> Mapping[int, tuple[str, str]] | None:
     candidates = [source, *facts.responding_nodes] if source else list(facts.responding_nodes)
-    owned = next((node.guests_owned.value for node in candidates if node and node.guests_owned.value), None)
+    owned = next((node.guests_owned.value for node in candidates if node and node.guests_owned.or_none), None)
     if owned is None:
         return None
     return {guest.vmid: (aliases.get(guest.node, guest.node), guest.type) for guest in owned.guests}
@@ -249,7 +257,7 @@ def _ha_nodes(
     by_name = {node.name: node for node in facts.nodes}
     known = manager.node_status if manager else ()
     names = (*by_name, *(peer.name for peer in members.peers), *(node for node, _ in known))
-    lrm_statuses = {aliases.get(node, node): seen.value for node, seen in files.lrms} if files else {}
+    lrm_statuses = {aliases.get(node, node): seen.or_none for node, seen in files.lrms} if files else {}
     ids = {peer.name: peer.nodeid for peer in members.peers}
     agents = []
     for name in dict.fromkeys(names):
@@ -257,7 +265,7 @@ def _ha_nodes(
         own_files = _ha_files(node)
         status, clock = lrm_statuses.get(name), files.clock if files else 0.0
         if node and own_files:
-            written = next((seen.value for pve_name, seen in own_files.lrms if pve_name == node.pve_name), None)
+            written = next((seen.or_none for pve_name, seen in own_files.lrms if pve_name == node.pve_name), None)
             status, clock = written or status, own_files.clock
         agents.append(
             HaNode(
@@ -266,8 +274,8 @@ def _ha_nodes(
                 quorate=_is_quorate(node) if node and node.responded else None,
                 status=status,
                 age=clock - status.timestamp if status else None,
-                watchdog=node.ha.watchdog.value if node and node.ha else None,
-                units=node.ha.units.value if node and node.ha else None,
+                watchdog=node[HA].watchdog.or_none if node else None,
+                units=node[HA].units.or_none if node else None,
             )
         )
     return tuple(agents)
@@ -275,7 +283,7 @@ def _ha_nodes(
 
 def _is_quorate(node: NodeFacts) -> bool | None:
     """Return whether the node is quorate: False if its corosync is not running, None if its corosync hangs."""
-    if node.quorum.value:
+    if node.quorum.or_none:
         return node.quorum.value.quorate
     return False if node.quorum.kind in (ProblemKind.FAILED, ProblemKind.ABSENT) and not in_no_cluster(node) else None
 
@@ -289,7 +297,7 @@ def _manager_age(facts: ClusterFacts, files: HaFiles | None, manager: ManagerSta
         if (
             node.name == manager.master_node
             and own_files
-            and own_files.manager.value
+            and own_files.manager.or_none
             and own_files.manager.value.timestamp is not None
         ):
             return own_files.clock - own_files.manager.value.timestamp
@@ -297,7 +305,7 @@ def _manager_age(facts: ClusterFacts, files: HaFiles | None, manager: ManagerSta
 
 
 def _major_version(node: NodeFacts) -> int | None:
-    version = node.version.value
+    version = node.version.or_none
     major = version.version.partition(".")[0] if version else ""
     return int(major) if major.isdigit() else None
 
@@ -335,7 +343,7 @@ def with_inferred_disarm(
 
 def is_natively_disarmed(view: HaModel) -> bool:
     """Return whether the CRM itself was asked to disarm HA, so that HA is disarmed or disarming."""
-    manager = view.files.manager.value if view.files else None
+    manager = view.files.manager.or_none if view.files else None
     return manager is not None and manager.disarm is not None
 
 

@@ -97,9 +97,9 @@ def newest_corosync_conf(facts: ClusterFacts) -> ConfFile | None:
     cluster = facts.fingerprint
     for node in facts.responding_nodes:
         foreign = is_in_another_cluster(node.fingerprint, cluster)
-        quorate = bool(node.quorum.value and node.quorum.value.quorate)
+        quorate = bool(node.quorum.or_none and node.quorum.value.quorate)
         for seen, in_etc_pve in ((node.conf_cluster_file, True), (node.conf_running_file, False)):
-            if seen.value is not None:
+            if seen.is_read:
                 conf = seen.value.conf
                 same_cluster = conf.cluster_name == facts.cluster and not foreign
                 ranked.append((same_cluster, conf.config_version or 0, quorate, in_etc_pve, seen.value))
@@ -118,7 +118,7 @@ def membership(facts: ClusterFacts) -> Membership:
         peers.append(Peer(name, node.nodeid, node.votes, node.addresses, listed=pve_name in aliases))
     views: dict[tuple[frozenset[int], bool], list[str]] = {}
     for node_facts in facts.responding_nodes:
-        quorum = node_facts.quorum.value
+        quorum = node_facts.quorum.or_none
         # A removed node that has booted again sees only itself. That is not a partition of the cluster.
         if quorum is not None and not was_removed(node_facts, record):
             key = (frozenset(member.nodeid for member in quorum.members), quorum.quorate)
@@ -130,7 +130,7 @@ def membership(facts: ClusterFacts) -> Membership:
 
 def own_conf(node: NodeFacts) -> ConfFile | None:
     """Return the node's own corosync.conf, preferring the copy in its /etc/pve."""
-    return node.conf_cluster_file.value or node.conf_running_file.value
+    return node.conf_cluster_file.or_none or node.conf_running_file.or_none
 
 
 def was_removed(node: NodeFacts, record: ConfFile | None) -> bool:

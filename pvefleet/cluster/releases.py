@@ -40,7 +40,7 @@ GUEST_IDENTITIES_SINCE = (9, 2, 33)
 
 def pve_release(node: NodeFacts) -> tuple[int, ...]:
     """Return the node's Proxmox VE version as a tuple of numbers; empty if it was not read."""
-    return version_numbers(node.version.value.version) if node.version.value else ()
+    return version_numbers(node.version.value.version) if node.version.or_none else ()
 
 
 def release_of(facts: ClusterFacts, name: str) -> tuple[int, ...]:

@@ -101,7 +101,7 @@ def common_fields(
 
 
 def _has_guest_list(facts: ClusterFacts) -> bool:
-    return any(node.guests_owned.value for node in facts.nodes)
+    return any(node.guests_owned.or_none for node in facts.nodes)
 
 
 def live_state_finding(facts: ClusterFacts) -> Finding:

@@ -7,13 +7,13 @@ afterwards unless ``qm start`` has resumed it. Both functions need the section G
 from __future__ import annotations
 
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.listing import GuestProcesses
+from pvefleet.facts.guests.listing import GUESTS, GuestProcesses
 
 
 def guest_processes(facts: ClusterFacts, node: str) -> GuestProcesses | None:
     """Return the guest processes on *node*; None if they were not read."""
     found = facts.responding_node(node)
-    return found.guest_processes.value if found and found.guest_processes else None
+    return found[GUESTS].processes.or_none if found else None
 
 
 def is_running(facts: ClusterFacts, node: str, vmid: int) -> bool | None:

@@ -13,7 +13,10 @@ from pvefleet.core.errors import SourceUnread
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind, Seen, observations_at, observations_in
+from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.drain import CEPH_STATUS_UNKNOWN
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
 from pvefleet.findings.guests import GUEST_CONFS_UNREAD
@@ -113,7 +116,9 @@ def plan_timeout_findings(
         required: attributes of :class:`NodeFacts` without which the plan may be wrong. The operator can accept that.
         for_safety: attributes without which the plan could lose data. The operator cannot accept that.
     """
-    uses_guests = any(node.guests or node.ha or node.replication for node in facts.responding_nodes)
+    uses_guests = any(
+        node.has(GUEST_CONFIGS) or node.has(HA) or node.has(REPLICATION) for node in facts.responding_nodes
+    )
     blocking: set[Finding] = set()
     for path in dict.fromkeys((*for_safety, *required, *_SHARED, *([_GUEST_LIST] if uses_guests else []))):
         if unread := _timed_out_at(facts, path):

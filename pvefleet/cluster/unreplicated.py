@@ -24,6 +24,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.replication import POWER_ON_OVERWRITES_DATA
 
@@ -123,13 +124,13 @@ def endangered_by_rejoin(facts: ClusterFacts) -> Mapping[str, tuple[DisplacedGue
 
     A fenced node reboots into this state. It refuses a replica while its own /etc/pve still assigns the guest to it.
     """
-    lists = (node.members.value for node in _quorate_nodes(facts))
+    lists = (node.members.or_none for node in _quorate_nodes(facts))
     offline = {member.name for members in lists if members for member in members.nodes if not member.online}
     return {
         node.name: _endangered_guests(facts, node.name)
         for node in facts.responding_nodes
         # A node that is quorate with a working pmxcfs is in a split brain, which has its own advice.
-        if node.pve_name in offline and not (in_no_cluster(node) or (node.is_known_quorate and node.members.value))
+        if node.pve_name in offline and not (in_no_cluster(node) or (node.is_known_quorate and node.members.or_none))
     }
 
 
@@ -222,8 +223,8 @@ def is_return_unchecked(facts: ClusterFacts, node: str, endangered: Sequence[Dis
     quorate = _quorate_nodes(facts)
     if endangered is None or not quorate:
         return False
-    are_jobs_known = any(peer.replication and peer.replication.jobs.value for peer in quorate)
-    if not (are_jobs_known and any(peer.guests_owned.value for peer in quorate)):
+    are_jobs_known = any(peer[REPLICATION].jobs.or_none for peer in quorate)
+    if not (are_jobs_known and any(peer.guests_owned.or_none for peer in quorate)):
         return True
     if any(not guest.confirmed for guest in endangered):
         return True
@@ -231,7 +232,7 @@ def is_return_unchecked(facts: ClusterFacts, node: str, endangered: Sequence[Dis
 
 
 def _is_ha_known(facts: ClusterFacts) -> bool:
-    return build_ha_model(facts).resources is not None
+    return build_ha_model(facts).resources.is_read
 
 
 def _quorate_nodes(facts: ClusterFacts) -> list[NodeFacts]:
@@ -252,7 +253,7 @@ def overwrite_cause(guest: DisplacedGuest) -> str:
 
 def failback_group(ha: HaModel, resource: HaResource) -> HaGroup | None:
     """Return the HA group whose ``nofailback`` setting applies to the resource, if there is one."""
-    return (ha.groups or {}).get(resource.group or "")
+    return ha.groups.or_else({}).get(resource.group or "")
 
 
 def failback_enabled(ha: HaModel, resource: HaResource) -> bool:
@@ -267,10 +268,8 @@ def failback_enabled(ha: HaModel, resource: HaResource) -> bool:
 def _jobs_and_owners(facts: ClusterFacts) -> tuple[tuple[ReplicationJob, ...], dict[int, str]]:
     """Return the jobs and each guest's owner, as the quorate nodes report them."""
     quorate = _quorate_nodes(facts)
-    file = next(
-        (node.replication.jobs.value for node in quorate if node.replication and node.replication.jobs.value), None
-    )
-    owned = next((node.guests_owned.value for node in quorate if node.guests_owned.value), None)
+    file = next((node[REPLICATION].jobs.value for node in quorate if node[REPLICATION].jobs.or_none), None)
+    owned = next((node.guests_owned.value for node in quorate if node.guests_owned.or_none), None)
     return file.jobs if file else (), {guest.vmid: guest.node for guest in owned.guests} if owned else {}
 
 
@@ -280,7 +279,7 @@ def _leads_to(job: ReplicationJob, owner: str, target: str) -> bool:
 
 
 def _synced_guests(node: NodeFacts, target: str) -> frozenset[int] | None:
-    states = node.replication.states.value if node.replication else None
+    states = node[REPLICATION].states.or_none
     if states is None:
         return None
     return frozenset(state.guest for state in states if state.target == target and state.last_sync)
@@ -288,19 +287,19 @@ def _synced_guests(node: NodeFacts, target: str) -> frozenset[int] | None:
 
 def _syncing_guests(node: NodeFacts, target: str) -> frozenset[int]:
     """Return the guests that *node* is replicating to *target*. A run whose process was not read counts as running."""
-    if node.replication is None:
+    if not node.has(REPLICATION):
         return frozenset()
-    processes = node.replication.running.value
+    processes = node[REPLICATION].running.or_none
     alive = {(process.pid, process.started) for process in processes or ()}
     return frozenset(
         state.guest
-        for state in node.replication.states.value or ()
+        for state in node[REPLICATION].states.or_else(())
         if state.target == target and state.pid and (processes is None or (state.pid, state.ptime) in alive)
     )
 
 
 def _guests_with_snapshots(node: NodeFacts) -> frozenset[int] | None:
-    held = node.replication.held.value if node.replication else None
+    held = node[REPLICATION].held.or_none
     if held is None:
         return None
     return frozenset(int(snapshot.name.removeprefix("__replicate_").partition("-")[0]) for snapshot in held)

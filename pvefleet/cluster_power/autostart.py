@@ -67,7 +67,7 @@ def plan_rows(facts: ClusterFacts) -> Iterator[GuestMove]:
 
 
 def _would_start(facts: ClusterFacts) -> Iterator[Guest]:
-    resources = build_ha_model(facts).resources or {}
+    resources = build_ha_model(facts).resources.or_else({})
     for guest in guest_inventory(facts).guests:
         resource = resources.get(sid_of(guest))
         if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or starts_with_node(guest)):

@@ -35,7 +35,7 @@ def were_powered_off(facts: ClusterFacts, *, nodes: Collection[str], boots: Boot
             viewers = membership(facts).seen_by(name)
             if viewers:
                 return unmet(f"{name} is unreachable but still in the corosync membership of {viewers[0]}")
-        elif node.machine.value is None or node.machine.value.boot_id == boots[name]:
+        elif not node.machine.is_read or node.machine.value.boot_id == boots[name]:
             return unmet(f"{name} is still reachable")
     return MET
 
@@ -99,7 +99,7 @@ def all_guests_running(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], k
 
 
 def _running(facts: ClusterFacts, guests: Sequence[ClusterGuest], key: str, *, strict: bool) -> Verdict:
-    waiting, failed, owners = [], [], gates.guest_owners(facts) or {}
+    waiting, failed, owners = [], [], gates.guest_owners(facts).or_else({})
     for guest in guests:
         runs = is_running(facts, guest.node, guest.vmid)
         if runs is None:
@@ -128,7 +128,7 @@ def _while_tasks_run(facts: ClusterFacts, tasks: Iterable[tuple[str, str]], why:
 
 def unmoved_guests_run_nowhere_else(facts: ClusterFacts, *, starts: Sequence[GuestStart]) -> Verdict:
     """Check the guests that their planned node may still own. That node cannot start a guest that has moved away."""
-    owners = gates.guest_owners(facts) or {}
+    owners = gates.guest_owners(facts).or_else({})
     unmoved = [start for start in starts if owners.get(start.vmid, start.target) == start.target]
     return gates.runs_nowhere_else(facts, guests=unmoved)
 
@@ -159,7 +159,7 @@ def cluster_has_formed(facts: ClusterFacts, *, except_nodes: Collection[str] = (
         node = facts.responding_node(peer.name)
         if node is None:
             return unmet(f"{peer.name} is not reachable yet")
-        status = node.quorum.value
+        status = node.quorum.or_none
         missing = sorted(everyone - {member.nodeid for member in status.members}) if status else []
         if status is None:
             return unmet(f"corosync on {peer.name} is not responding yet")

@@ -33,7 +33,7 @@ def running_before(
     for node in facts.responding_nodes:
         if ProblemKind.TIMED_OUT in (node[BOOT_RECORDS].kind, node[TASK_HISTORY].kind):
             raise Refused(f"reading the black box or the task history timed out on {node.name}", hint="try again")
-    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.value), default=0.0)
+    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none), default=0.0)
     owners = {guest.node for guest in inventory.guests}
     for name in (node.name for node in facts.nodes if node.name in nodes and node.name in owners):
         choice = was_running.choose_guests(facts, ALL_GUESTS, (name,))

@@ -178,7 +178,7 @@ class ShutdownCluster(Procedure[Premise]):
         for node in facts.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
-            tasks = node.marks.tasks.value if node.marks else None
+            tasks = node[GUEST_MARKS].tasks.or_none
             if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLE_TASKS}):
                 yield SITE_TASKS_RUNNING.finding(
                     node.name, f"tasks are still running on {node.name}: {', '.join(busy)}"
@@ -214,7 +214,7 @@ class ShutdownCluster(Procedure[Premise]):
         return Details(guests=(*rows, *autostart.plan_rows(facts)))
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.value}
+        boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.or_none}
         unknown = next((node.name for node in facts.responding_nodes if node.name not in boots), "")
         if unknown or not boots:
             raise Refused(f"the boot ID could not be read on {unknown or 'any node'}")
@@ -246,7 +246,7 @@ class ShutdownCluster(Procedure[Premise]):
 
     def _local_node(self, facts: ClusterFacts) -> str:
         """Return the node that pvefleet runs on, or an empty string."""
-        hosts = {node.machine.value.hostname: node.name for node in facts.responding_nodes if node.machine.value}
+        hosts = {node.machine.value.hostname: node.name for node in facts.responding_nodes if node.machine.or_none}
         return hosts.get(self.here, "")
 
     @property
@@ -320,7 +320,7 @@ def _running(facts: ClusterFacts) -> tuple[Guest, ...]:
 
 def _cluster_guests(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
     """Return the running guests, each with its HA settings."""
-    resources = build_ha_model(facts).resources or {}
+    resources = build_ha_model(facts).resources.or_else({})
     found = []
     for guest in _running(facts):
         resource = resources.get(sid_of(guest))

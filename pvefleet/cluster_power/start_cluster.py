@@ -187,12 +187,12 @@ class StartCluster(Procedure[Premise]):
         for node in facts.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
-        owners = gates.guest_owners(facts) or {}
+        owners = gates.guest_owners(facts).or_else({})
         yield from pending_imports.blocking_import_findings(facts, ((node, vmid) for vmid, node in owners.items()))
         yield from self._guest_findings(facts)
         if self.ran is None:
             message = "no cluster.shutdown run is recorded, so only guests with onboot enabled are started"
-            if waiting := sorted(owed.owed_starts(facts) or ()):
+            if waiting := sorted(owed.owed_starts(facts).or_else(())):
                 message += f", and the guests that are still waiting for a start: {listed(waiting)}"
             yield SITE_SHUTDOWN_NOT_RECORDED.finding(facts.cluster or "cluster", message)
         for name in self.unrecorded:
@@ -240,7 +240,7 @@ class StartCluster(Procedure[Premise]):
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return which guests this run and HA start. Run states are left out, because they change while nodes boot."""
         nodes = tuple(node.name for node in facts.responding_nodes) if self.shutdown else ()
-        recorded, held_off = owed.recorded_starts(facts) or {}, self._held_off(facts)
+        recorded, held_off = owed.recorded_starts(facts).or_else({}), self._held_off(facts)
         if self.discard:
             own = tuple(sorted(vmid for vmid, start in recorded.items() if start.by == self.name))
             restored = Premise("", (), (), self.ceph, kept_off=self._kept_off(facts), nodes=nodes, held_off=held_off)
@@ -257,7 +257,7 @@ class StartCluster(Procedure[Premise]):
         wanted, left_out = provider_order.with_provider_levels(facts, self._wanted(facts)), self._left_out(facts)
         present = [guest for guest in wanted if guest.vmid not in left_out]
         still_owed = self._still_owed(left_out, managed)
-        waiting = (owed.owed_starts(facts) or {}).keys() - {guest.vmid for guest in present}
+        waiting = owed.owed_starts(facts).or_else({}).keys() - {guest.vmid for guest in present}
         waiting |= owed_without_config(facts).keys()
         settled = tuple(sorted(recorded.keys() - waiting - dict(still_owed).keys()))
         # If the shutdown has disarmed HA, arm it regardless of what a node that is still booting reports.
@@ -320,7 +320,7 @@ class StartCluster(Procedure[Premise]):
         )
 
     def _held_off(self, facts: ClusterFacts) -> tuple[int, ...]:
-        held = owed.held_guests(facts) or {}
+        held = owed.held_guests(facts).or_else({})
         return tuple(vmid for vmid in self.kept_off if vmid in held and not held[vmid].released)
 
     def _stale_locks(self, facts: ClusterFacts, vmids: set[int]) -> tuple[tuple[PlacedGuest, str], ...]:
@@ -361,7 +361,7 @@ class StartCluster(Procedure[Premise]):
             return {}
         left_ignored = {guest.vmid for guest in ha.kept if guest.is_ignored}
         before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
-        resources = build_ha_model(facts).resources or {}
+        resources = build_ha_model(facts).resources.or_else({})
         found = {guest.vmid: resources.get(sid_of(guest)) for guest in guest_inventory(facts).guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}

@@ -36,7 +36,7 @@ def _are_storages_active(facts: ClusterFacts, *, vmids: set[int], provided: set[
     inventory = guest_inventory(facts)
     if not inventory.known:
         return unmet("the guest list could not be read")
-    storages = {node.name: node[STORAGES].storages.value for node in facts.responding_nodes}
+    storages = {node.name: node[STORAGES].storages.or_none for node in facts.responding_nodes}
     for guest in (guest for guest in inventory.guests if guest.vmid in vmids):
         needs, found = needs_of(facts, guest), storages.get(guest.node)
         if isinstance(needs, Doubt) or found is None:

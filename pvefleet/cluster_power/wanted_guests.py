@@ -37,7 +37,7 @@ def wanted_guests(facts: ClusterFacts, ran: Sequence[ClusterGuest] | None) -> tu
         ran = [_cluster_guest(guest) for guest in guest_inventory(facts).guests if autostart.starts_with_node(guest)]
     wanted = {guest.vmid: guest for guest in ran if not site_held_for(facts, guest.vmid)}
     guests = guests_by_vmid(facts)
-    for vmid, debt in (owed.owed_guests(facts) or {}).items():
+    for vmid, debt in owed.owed_guests(facts).or_else({}).items():
         if isinstance(debt, OwedStart) and vmid in guests:
             wanted[vmid] = replace(wanted.get(vmid) or _cluster_guest(guests[vmid]), node=guests[vmid].node)
     return tuple(wanted.values())
@@ -85,7 +85,7 @@ def _marker_times(facts: ClusterFacts, boots: Mapping[str, str]) -> Mapping[str,
     """Return when the shutdown began by each node's clock, so that the shutdown's own tasks do not count."""
     times: dict[str, float] = {}
     for node in facts.responding_nodes:
-        machine, marker = node.machine.value, marker_of(node)
+        machine, marker = node.machine.or_none, marker_of(node)
         has_rebooted = machine is not None and boots.get(node.name, machine.boot_id) != machine.boot_id
         # Each attempt at the start renews the marker. After a reboot, the boot time is enough.
         if marker and not (has_rebooted and marker.state is StartState.STARTING):

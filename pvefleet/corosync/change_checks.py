@@ -11,7 +11,8 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.versions import node_with_oldest_version, version_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.quorum.fallback import FallbackFacts
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.quorum.fallback import FALLBACK, FallbackFacts
 from pvefleet.findings.changes import OTHER_ROLLBACK_PENDING
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.totem import RELOAD_ACROSS_VERSIONS
@@ -22,7 +23,7 @@ _LINK_TIMER_FIX_VERSION = (3, 1, 10)
 
 def rollback_states(facts: ClusterFacts) -> dict[str, FallbackFacts | None]:
     """Return the state of the rollback timer on each node; None if it could not be read."""
-    return {node.name: node.fallback.value if node.fallback else None for node in facts.nodes}
+    return {node.name: node[FALLBACK].or_none for node in facts.nodes}
 
 
 def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
@@ -40,7 +41,7 @@ def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def corosync_versions(facts: ClusterFacts) -> dict[str, str]:
     """Return the corosync version of each node on which it could be read. *facts* must include HEALTH."""
-    by_node = {node.name: node.health.corosync_version.value for node in facts.responding_nodes if node.health}
+    by_node = {node.name: node[HEALTH].corosync_version.or_none for node in facts.responding_nodes if node.has(HEALTH)}
     return {name: version for name, version in by_node.items() if version}
 
 
@@ -135,7 +136,7 @@ def conf_is_written(facts: ClusterFacts, *, digests: Collection[str], rollback_d
     *rollback_digest* is the digest of the file that the automatic rollback writes, or empty to treat it like any other.
     """
     for node in facts.responding_nodes:
-        record = node.conf_cluster_file.value
+        record = node.conf_cluster_file.or_none
         if record is None:
             return unmet(f"/etc/pve/corosync.conf on {node.name} could not be read")
         if record.digest == rollback_digest and rollback_digest not in digests:
@@ -158,7 +159,7 @@ def all_run_version(facts: ClusterFacts, *, version: int) -> Verdict:
     if not consistent.met:
         return consistent
     for node in facts.nodes:
-        cmap = node.cmap.value
+        cmap = node.cmap.or_none
         if cmap is None or cmap.int("totem.config_version") != version:
             return unmet(f"corosync on {node.name} is not running config version {version}")
         for entry in cmap.under("runtime.members."):

@@ -35,6 +35,7 @@ from pvefleet.corosync.report import (
 )
 from pvefleet.corosync.totem_plan import timer_or_syntax_findings
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.kind import Kind
@@ -90,7 +91,7 @@ def corosync_report(facts: ClusterFacts) -> CorosyncReport:
 
 
 def _copy_row(node: NodeFacts) -> CopyRow:
-    record, local = node.conf_cluster_file.value, node.conf_running_file.value
+    record, local = node.conf_cluster_file.or_none, node.conf_running_file.or_none
     return CopyRow(
         name=node.name,
         cluster_version=record.conf.config_version if record else None,
@@ -103,7 +104,7 @@ def _copy_row(node: NodeFacts) -> CopyRow:
 
 
 def _reload_result(node: NodeFacts) -> Reload:
-    cmap = node.cmap.value
+    cmap = node.cmap.or_none
     if cmap is None:
         return Reload.UNKNOWN
     status = cmap.int("config.reload_status")
@@ -127,7 +128,7 @@ def _timer_rows(facts: ClusterFacts, conf: CorosyncConf | None) -> Iterator[Time
     running_timers = {
         node.name: node_timers
         for node in facts.responding_nodes
-        if node.cmap.value and (node_timers := running(node.cmap.value))
+        if node.cmap.or_none and (node_timers := running(node.cmap.value))
     }
     expected = _or_none(lambda: configured_timers(conf)) if conf else None
     known = expected or slowest_timers(running_timers.values())
@@ -204,7 +205,7 @@ def _content_findings(facts: ClusterFacts) -> Iterator[Finding]:
     digests: dict[int, dict[str, list[str]]] = {}
     for node in facts.responding_nodes:
         for reading in (node.conf_cluster_file, node.conf_running_file):
-            if reading.value is not None:
+            if reading.is_read:
                 files_by_digest = digests.setdefault(reading.value.conf.config_version, {})
                 files_by_digest.setdefault(reading.value.digest, []).append(f"{node.name}:{reading.source}")
     for version, contents in digests.items():
@@ -217,7 +218,7 @@ def _content_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def _rejected_reload_findings(facts: ClusterFacts) -> Iterator[Finding]:
     nodes_by_evidence: dict[tuple[str, ...], list[str]] = {}
     for node in facts.responding_nodes:
-        if _reload_result(node) is Reload.REFUSED and node.cmap.value is not None:
+        if _reload_result(node) is Reload.REFUSED and node.cmap.is_read:
             reason = node.cmap.value.get("config.reload_error_message")
             status = f"config.reload_status is {node.cmap.value.get('config.reload_status')}"
             nodes_by_evidence.setdefault((status, reason) if reason else (status,), []).append(node.name)
@@ -232,7 +233,7 @@ def _drift_findings(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterato
     behind = {
         node.name
         for node in facts.responding_nodes
-        if node.conf_running_file.value
+        if node.conf_running_file.or_none
         and node.conf_running_file.value.conf.config_version != running_config_version(node)
     }
     for waits, kind, template in (
@@ -275,7 +276,7 @@ def _display_value(value: str | None) -> str:
 def _timer_findings(facts: ClusterFacts, conf: CorosyncConf) -> Iterator[Finding]:
     subject = facts.cluster or conf.cluster_name
     yield from syntax_findings(conf, subject)
-    used = any(node.ha for node in facts.responding_nodes) and build_ha_model(facts).has_resources
+    used = any(node.has(HA) for node in facts.responding_nodes) and build_ha_model(facts).has_resources
     yield from timer_or_syntax_findings(conf, subject, len(conf.nodes), used, one_more=False)
 
 

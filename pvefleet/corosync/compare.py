@@ -19,7 +19,7 @@ from pvefleet.cluster.report import ClusterReport
 from pvefleet.cluster.report_fields import common_fields, live_state_finding
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.database.contents import Database, LastWrite
+from pvefleet.facts.database.contents import DATABASE, Database, LastWrite
 from pvefleet.findings.pmxcfs import ISOLATED_NODE_LOSES_CHANGES, ISOLATED_NODE_WOULD_OVERWRITE
 from pvefleet.replication.rows import format_timestamp
 
@@ -144,7 +144,7 @@ def _sides(facts: ClusterFacts, members: Membership) -> Iterator[_Partition]:
     record = newest_corosync_conf(facts)
     groups: dict[int | str, list[tuple[NodeFacts, Database]]] = {}
     for node in facts.responding_nodes:
-        database = node.database.value if node.database else None
+        database = node[DATABASE].or_none
         if database is None or in_no_cluster(node) or was_removed(node, record):
             continue
         groups.setdefault(_group(node, members), []).append((node, database))
@@ -158,7 +158,7 @@ def _sides(facts: ClusterFacts, members: Membership) -> Iterator[_Partition]:
 
 def _group(node: NodeFacts, members: Membership) -> int | str:
     """Return the index of the partition that shares writes with *node*, or its name if its pmxcfs is isolated."""
-    connected = node.members.value is not None and node.members.value.cluster is not None
+    connected = node.members.is_read and node.members.value.cluster is not None
     partitions = (number for number, part in enumerate(members.partitions) if node.name in part.viewers)
     return next(partitions, node.name) if connected else node.name
 
@@ -196,5 +196,5 @@ def _describe_change(change: Undone) -> str:
 
 def _unanswered(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.responding_nodes:
-        if node.database is not None and not in_no_cluster(node):
-            yield from unread_source_findings(node, (node.database,))
+        if node.has(DATABASE) and not in_no_cluster(node):
+            yield from unread_source_findings(node, (node[DATABASE],))

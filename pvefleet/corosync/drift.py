@@ -105,12 +105,12 @@ def drift_rows(facts: ClusterFacts) -> tuple[DriftRow, ...]:
 
 
 def _node_drift(node: NodeFacts, wanted: Mapping[str, str]) -> Iterator[tuple[str, Waits, str | None, str | None]]:
-    file, cmap = node.conf_running_file.value, node.cmap.value
+    file, cmap = node.conf_running_file.or_none, node.cmap.or_none
     if file is None:
         return
     local = flatten_conf(file.conf)
     runtime = flatten_cmap(cmap) if cmap else {}
-    by_flags = _options_from_flags(file.conf, node.quorum.value) if node.quorum.value else {}
+    by_flags = _options_from_flags(file.conf, node.quorum.value) if node.quorum.or_none else {}
     for key in dict.fromkeys((*wanted, *local, *filter(_configurable, runtime))):
         if _IGNORED_KEYS.fullmatch(key):
             continue

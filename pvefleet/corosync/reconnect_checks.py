@@ -51,7 +51,7 @@ def risk_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def risks_are_accepted(facts: ClusterFacts, *, accepted: Collection[str]) -> Verdict:
     """Check that every copy of /etc/pve was read, and that all of :func:`risk_findings` are *accepted*."""
     for node in facts.responding_nodes:
-        if node[DATABASE].value is None or node.guests_owned.value is None:
+        if not node[DATABASE].is_read or not node.guests_owned.is_read:
             return unmet(f"the copy of /etc/pve on {node.name} could not be read, and may have diverged")
     for finding in risk_findings(facts):
         if (key := f"{finding.code}:{finding.subject}") not in accepted:
@@ -66,7 +66,7 @@ def guests_run_on_their_owners(facts: ClusterFacts) -> Verdict:
         return MET
     owners = _owners(facts, sides[0].nodes[0]) if sides else None
     for node in facts.responding_nodes:
-        processes = node[GUESTS][1].value
+        processes = node[GUESTS].processes.or_none
         if processes is None or owners is None:
             return unmet(f"could not determine whether {node.name} runs a guest of another node")
         for vmid in sorted(processes.with_process):
@@ -80,14 +80,14 @@ def guests_run_on_their_owners(facts: ClusterFacts) -> Verdict:
 
 def _owners(facts: ClusterFacts, name: str) -> dict[int, str] | None:
     node = facts.responding_node(name)
-    guest_list = node.guests_owned.value if node else None
+    guest_list = node.guests_owned.or_none if node else None
     return None if guest_list is None else {guest.vmid: guest.node for guest in guest_list.guests}
 
 
 def quorum_is_not_forced(facts: ClusterFacts) -> Verdict:
     """Check that no minority can write to /etc/pve. A reload would also end its forced quorum."""
     for node in facts.responding_nodes:
-        if node.quorum.value is None or node.pmxcfs.value is None:
+        if not node.quorum.is_read or not node.pmxcfs.is_read:
             return unmet(f"corosync or pmxcfs on {node.name} is not responding")
         if _has_forced_quorum(facts, node):
             return unmet(f"quorum is forced on {node.name}")
@@ -97,7 +97,7 @@ def quorum_is_not_forced(facts: ClusterFacts) -> Verdict:
 
 
 def _has_forced_quorum(facts: ClusterFacts, node: NodeFacts) -> bool:
-    status, votes = node.quorum.value, configured_votes(facts) or 0
+    status, votes = node.quorum.or_none, configured_votes(facts) or 0
     return bool(status and status.quorate and status.expected_votes < votes and 2 * status.total_votes <= votes)
 
 
@@ -117,7 +117,7 @@ def forced_quorum_fix(facts: ClusterFacts) -> Fix:
 def no_node_is_quorate(facts: ClusterFacts) -> Verdict:
     """Check that every node reports that it has no quorum to lose."""
     for node in facts.nodes:
-        if node.quorum.value is None:
+        if not node.quorum.is_read:
             return unmet(f"could not determine whether {node.name} is quorate")
         if node.quorum.value.quorate:
             return unmet(f"{node.name} could lose quorum without the new link; resume the run instead")
@@ -127,7 +127,7 @@ def no_node_is_quorate(facts: ClusterFacts) -> Verdict:
 def local_files_match(facts: ClusterFacts, *, digests: Collection[str], loaded: bool = False) -> Verdict:
     """Check that each node's own corosync.conf has one of the SHA-256 *digests*, and with *loaded*, is running."""
     for node in facts.nodes:
-        file = node.conf_running_file.value
+        file = node.conf_running_file.or_none
         if file is None:
             return unmet(f"/etc/corosync/corosync.conf on {node.name} could not be read")
         version = file.conf.config_version

@@ -64,8 +64,8 @@ def reference_conf(facts: ClusterFacts, *, node: str) -> ConfFile | None:
     """Return the corosync.conf that all other quorate nodes have in both files and are running; None if they differ."""
     by_digest: dict[str, ConfFile] = {}
     for peer in facts.responding_nodes:
-        record, local, cmap = peer.conf_cluster_file.value, peer.conf_running_file.value, peer.cmap.value
-        if peer.name == node or peer.quorum.value is None or not peer.quorum.value.quorate:
+        record, local, cmap = peer.conf_cluster_file.or_none, peer.conf_running_file.or_none, peer.cmap.or_none
+        if peer.name == node or not peer.quorum.is_read or not peer.quorum.value.quorate:
             continue
         if record is None or local is None or cmap is None or record.digest != local.digest:
             return None
@@ -88,7 +88,7 @@ def reference_conf_unchanged(facts: ClusterFacts, *, node: str, digest: str) -> 
 def has_local_conf(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     """Check that /etc/corosync/corosync.conf on *node* has this SHA-256 *digest*."""
     node_facts = facts.find_node(node)
-    copy = node_facts.conf_running_file.value if node_facts else None
+    copy = node_facts.conf_running_file.or_none if node_facts else None
     if copy is None:
         return unmet(f"/etc/corosync/corosync.conf on {node} could not be read")
     if copy.digest != digest:
@@ -104,9 +104,9 @@ def has_rejoined(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     node_facts = facts.find_node(node)
     if (
         node_facts is None
-        or node_facts.quorum.value is None
-        or node_facts.cmap.value is None
-        or node_facts.conf_running_file.value is None
+        or not node_facts.quorum.is_read
+        or not node_facts.cmap.is_read
+        or not node_facts.conf_running_file.is_read
     ):
         return unmet(f"corosync is not running on {node}")
     if node_facts.cmap.value.int("totem.config_version") != node_facts.conf_running_file.value.conf.config_version:
@@ -115,7 +115,7 @@ def has_rejoined(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
         return unmet(f"{node} is not quorate")
     nodeid = node_facts.quorum.value.nodeid
     for peer in facts.responding_nodes:
-        view = peer.quorum.value
+        view = peer.quorum.or_none
         if view is not None and view.quorate and nodeid not in {member.nodeid for member in view.members}:
             return unmet(f"{node} is not in the corosync membership of {peer.name}")
     return MET
@@ -124,7 +124,7 @@ def has_rejoined(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
 def _edited_peer_fix(facts: ClusterFacts, node: str) -> Fix:
     """Return the fix for a quorate peer whose local file alone prevents a reference; empty if there is none."""
     for peer in facts.responding_nodes:
-        record, local = peer.conf_cluster_file.value, peer.conf_running_file.value
+        record, local = peer.conf_cluster_file.or_none, peer.conf_running_file.or_none
         is_edited = peer.name != node and record and local and record.digest != local.digest
         if is_edited and reference_conf(facts, node=peer.name):
             return CONF_COPIES_DIFFER.finding(peer.name, "").advice
@@ -177,9 +177,7 @@ class RefreshNode(Procedure[RefreshPremise]):
             return
         yield from rejoin_refusals(facts, node)
         keys = {
-            peer.name: peer.health.authkey.value
-            for peer in facts.responding_nodes
-            if peer.health and peer.health.authkey.value
+            peer.name: peer[HEALTH].authkey.value for peer in facts.responding_nodes if peer[HEALTH].authkey.or_none
         }
         peer_keys = {name: key for name, key in keys.items() if name != node}
         if keys.get(node) not in peer_keys.values():

@@ -67,13 +67,13 @@ def migration_sources(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     corosync restarts. This also affects the target node, but the task list names only the source.
     """
     for node in facts.responding_nodes:
-        migrations = node.ha.moving if node.ha else None
+        migrations = node[HA].moving if node.has(HA) else None
         if migrations is None or (migrations.problem and migrations.kind is not ProblemKind.ABSENT):
             yield node.name, f"could not determine whether guests are being migrated from {node.name}"
             continue
         # A task that was ended by a power failure stays in the list until the next task starts.
-        booted = node.ha.clock - node.machine.value.uptime if node.ha and node.machine.value else 0.0
-        guests = [str(migration.vmid) for migration in migrations.value or () if migration.since >= booted]
+        booted = node[HA].clock - node.machine.value.uptime if node.has(HA) and node.machine.or_none else 0.0
+        guests = [str(migration.vmid) for migration in migrations.or_else(()) if migration.since >= booted]
         if guests:
             subject = f"guest {guests[0]} is" if len(guests) == 1 else f"guests {', '.join(guests)} are"
             yield node.name, f"{subject} being migrated from {node.name}"

@@ -99,10 +99,10 @@ def versions_seen(facts: ClusterFacts) -> tuple[int, ...]:
     """Return every config_version that any node has in a file or at runtime."""
     versions = []
     for node in facts.responding_nodes:
-        for copy in (node.conf_running_file.value, node.conf_cluster_file.value):
+        for copy in (node.conf_running_file.or_none, node.conf_cluster_file.or_none):
             if copy is not None:
                 versions.append(copy.conf.config_version)
-        running = node.cmap.value.int("totem.config_version") if node.cmap.value else None
+        running = node.cmap.value.int("totem.config_version") if node.cmap.or_none else None
         if running is not None:
             versions.append(running)
     return tuple(versions)
@@ -386,7 +386,7 @@ def reload_command(node: str) -> Command:
 
 def _reload_was_missed(facts: ClusterFacts, *, version: int) -> Verdict:
     """Check that a node is seen to run a configuration older than *version*."""
-    running = (node.cmap.value.int("totem.config_version") for node in facts.responding_nodes if node.cmap.value)
+    running = (node.cmap.value.int("totem.config_version") for node in facts.responding_nodes if node.cmap.or_none)
     missed = any(running_version is not None and running_version < version for running_version in running)
     return MET if missed else unmet(f"no node reports a corosync config version older than {version}")
 

@@ -77,7 +77,7 @@ def maintenance_mode(node: str, *, enabled: bool) -> Consequences:
 
 def with_resources(ha: HaModel, updates: Iterable[ResourceUpdate]) -> HaModel:
     """Return the HA model after *updates*. A resource that gets a new state is no longer in error."""
-    resources, services = dict(ha.resources or {}), dict(ha.services)
+    resources, services = dict(ha.resources.or_else({})), dict(ha.services)
     for update in updates:
         if update.if_present and update.sid not in resources:
             continue
@@ -92,11 +92,11 @@ def with_resources(ha: HaModel, updates: Iterable[ResourceUpdate]) -> HaModel:
         if update.group is not None:
             resource = replace(resource, group=update.group or None)
         resources[update.sid] = resource
-    return replace(ha, resources=resources, services=services)
+    return replace(ha, resources=ha.resources.with_value(resources), services=services)
 
 
 def with_owners(ha: HaModel, migrations: Iterable[tuple[int, str]]) -> HaModel:
     """Return the HA model after these guests have arrived on their nodes."""
-    guests = dict(ha.guests or {})
+    guests = dict(ha.guests.or_else({}))
     guests.update((vmid, (node, guests[vmid][1])) for vmid, node in migrations if vmid in guests)
-    return replace(ha, guests=guests)
+    return replace(ha, guests=ha.guests.with_value(guests))

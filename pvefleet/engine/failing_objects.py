@@ -12,7 +12,7 @@ from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.engine.commands import Command
 from pvefleet.engine.repeated_failures import is_same_error
 from pvefleet.engine.steps import ActionStep, Step, commands_of
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.facts.runs.detached import TASKS
@@ -85,7 +85,7 @@ def _failed_guest(facts: ClusterFacts, step: Step, reason: str) -> tuple[str, Co
         vmids = [vmid for vmid in vmids if str(vmid) in (arguments or _words(reason))]
     aliases = {node.expected_name: node.name for node in facts.nodes}
     for node in facts.responding_nodes if vmids else ():
-        configs = node.guests.files.value if node.guests else None
+        configs = node[GUEST_CONFIGS].files.or_none
         for config in configs.files if configs else ():
             if config.vmid == vmids[0]:
                 return aliases.get(config.node, config.node), config
@@ -98,7 +98,7 @@ def _uses(config: ConfigFile) -> tuple[str, ...]:
 
 
 def _tasks_with_error(facts: ClusterFacts, node: str, vmid: int, errors: Sequence[str]) -> tuple[GuestTask, ...]:
-    listing = node_value(facts, node, GUEST_TASKS)
+    listing = facts.node(node)[GUEST_TASKS].or_none
     tasks = [task for task in (listing.tasks if listing else ()) if task.vmid == vmid and task.ended_at is not None]
     last = tasks[-1] if tasks else None
     if last is None or not last.errors or not any(last.errors[-1] in line for line in errors):

@@ -126,7 +126,7 @@ class ManualChanges:
     def _was_stopped(self, target: Target) -> bool:
         """Check whether ``qm stop`` has ended the VM while the consent was still valid."""
         for node, task in _tasks_by_guest(self.facts).get(str(target.vmid), ()):
-            if task.upid.type == "qmstop" and task.succeeded and task.endtime and node.machine.value:
+            if task.upid.type == "qmstop" and task.succeeded and task.endtime and node.machine.or_none:
                 expiry = node.machine.value.clock - self.stopped_for + CONSENT_SECONDS
                 if self._since(target, node) <= task.upid.starttime and task.endtime <= expiry:
                     return True
@@ -136,8 +136,8 @@ class ManualChanges:
         node = owner_of(self.facts, target.vmid)
         if node is None:
             return True  # The gates decide whether a step may act on the guest of an unresponsive node.
-        history = seen.value if (seen := node.get(TASK_HISTORY)) else None
-        has_processes = node.guest_processes is not None and node.guest_processes.value is not None
+        history = seen.or_none if (seen := node.get(TASK_HISTORY)) else None
+        has_processes = node[GUESTS].processes.is_read
         return has_processes and history is not None and history.complete_since <= self._since(target, node)
 
     def _tasks(self, target: Target, kind: str) -> Iterator[Task]:
@@ -153,7 +153,7 @@ class ManualChanges:
             return recorded.clocks[node.name]
         now = unix_time(self.facts.taken_at)
         elapsed = now - unix_time(recorded.at if recorded else self.started)
-        return (int(node.machine.value.clock) if node.machine.value else now) - elapsed
+        return (int(node.machine.value.clock) if node.machine.or_none else now) - elapsed
 
 
 def why_outdated(
@@ -187,6 +187,6 @@ def _tasks_by_guest(facts: ClusterFacts) -> Mapping[str, Sequence[tuple[NodeFact
     found: dict[str, list[tuple[NodeFacts, Task]]] = {}
     for node in facts.responding_nodes:
         history = node.get(TASK_HISTORY)
-        for task in history.value.tasks if history and history.value else ():
+        for task in history.value.tasks if history and history.or_none else ():
             found.setdefault(task.upid.id, []).append((node, task))
     return found

@@ -17,6 +17,7 @@ from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.runs.detached import TASKS
@@ -95,7 +96,7 @@ def observe_objects(facts: ClusterFacts, targets: Iterable[tuple[Step, Target]])
 
 def clocks_of(facts: ClusterFacts) -> dict[str, int]:
     """Return the Unix time on each node at the poll."""
-    return {node.name: int(node.machine.value.clock) for node in facts.responding_nodes if node.machine.value}
+    return {node.name: int(node.machine.value.clock) for node in facts.responding_nodes if node.machine.or_none}
 
 
 def sections_to_add(step: Step, reads: Reads) -> Reads:
@@ -145,7 +146,7 @@ def state_of(facts: ClusterFacts, step: Step, target: Target, *, content: bool =
 
 def runs_on_any_node(facts: ClusterFacts, vmid: int) -> bool:
     """Return whether any node is known to run the guest."""
-    processes = (node.guest_processes.value for node in facts.responding_nodes if node.guest_processes)
+    processes = (node[GUESTS].processes.or_none for node in facts.responding_nodes if node.has(GUESTS))
     return any(vmid in found.running for found in processes if found)
 
 
@@ -192,9 +193,9 @@ def _guests_by_node(facts: ClusterFacts) -> Mapping[str, Mapping[int, _Guest]]:
     found = {}
     for node in facts.responding_nodes:
         configs, marks = node.get(GUEST_CONFIGS), node.get(GUEST_MARKS)
-        if configs and configs.files.value:
+        if configs and configs.files.or_none:
             found[node.name] = {file.vmid: _Guest(file.type, file.conf, True) for file in configs.files.value.files}
-        elif marks and marks.guests.value is not None:
+        elif marks and marks.guests.is_read:
             found[node.name] = {guest.vmid: _Guest(guest.type, guest.conf) for guest in marks.guests.value}
     return found
 
@@ -212,7 +213,7 @@ def _find_guest(facts: ClusterFacts, nodes: Collection[NodeFacts], vmid: int) ->
 
 
 def _owner_in(node: NodeFacts, vmid: int) -> str:
-    listed = node.guests_owned.value.guests if node.guests_owned.value else ()
+    listed = node.guests_owned.value.guests if node.guests_owned.or_none else ()
     return next((guest.node for guest in listed if guest.vmid == vmid), "")
 
 
@@ -224,7 +225,7 @@ def _guest_content(conf: GuestConf) -> Iterator[tuple[str, str]]:
 def _job_state(nodes: Iterable[NodeFacts], target: Target) -> ObjectState | None:
     """Identify a job by the node that it writes to. The scheduler reverses a job whose guest has moved there."""
     for node in nodes:
-        if node.replication and (file := node.replication.jobs.value):
+        if file := node[REPLICATION].jobs.or_none:
             job = next((job for job in file.jobs if job.id == target.job), None)
             if job is None:
                 return ObjectState({})

@@ -377,6 +377,6 @@ def _writable_members(facts: ClusterFacts) -> tuple[str, ...]:
     members = [
         node.name
         for node in facts.responding_nodes
-        if node.pmxcfs.value and node.pmxcfs.value.writable and node.is_known_quorate
+        if node.pmxcfs.or_none and node.pmxcfs.value.writable and node.is_known_quorate
     ]
     return prefer_writable(facts, members)

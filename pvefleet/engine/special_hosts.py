@@ -27,12 +27,12 @@ class ReinstalledHost:
         return replace(facts, nodes=tuple(self._adjusted(node) for node in facts.nodes))
 
     def _adjusted(self, node: NodeFacts) -> NodeFacts:
-        machine, own = node.machine.value, node.fingerprint.authorities
+        machine, own = node.machine.or_none, node.fingerprint.authorities
         if node.name != self.name or machine is None or node.conf_running_file.kind is not ProblemKind.ABSENT:
             return node
         return replace(
             node,
-            machine=replace(node.machine, value=replace(machine, hostname=node.expected_name)),
+            machine=node.machine.with_value(replace(machine, hostname=node.expected_name)),
             fingerprint=replace(node.fingerprint, authorities=(*own, *self.authorities) if own else ()),
         )
 

@@ -300,9 +300,9 @@ def _resume(settle: Settle, *, is_overdue: bool) -> Generator[Effect, Any, Verdi
 
 def _had_no_effect(step: StepWithGoal) -> Generator[Effect, Any, bool]:
     """Poll whether the step's effect is missing, and neither a task nor a booting node can still bring it."""
-    facts = yield Observe(step, step.all_reads | ({TASKS, TRANSFERS} if step.transfers else {TASKS}))
-    tasks = (node.detached.value if node.detached else None for node in facts.nodes)
-    is_idle = all(found is not None and not any(task.running for task in found) for found in tasks)
+    facts: ClusterFacts = yield Observe(step, step.all_reads | ({TASKS, TRANSFERS} if step.transfers else {TASKS}))
+    tasks = (node[TASKS] for node in facts.nodes)
+    is_idle = all(found.is_read and not any(task.running for task in found.value) for found in tasks)
     # A transfer may be the work of HA or of the replication scheduler.
     if step.transfers and step.transfers.may_be_running(facts):
         is_idle = False

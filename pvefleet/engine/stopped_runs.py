@@ -221,7 +221,7 @@ def _guests_on(nodes: Collection[str], facts: ClusterFacts) -> set[int]:
     """Return the guests that *nodes* own."""
     names = {node.pve_name for node in facts.nodes if node.name in nodes}
     listings = (
-        node.guests_owned.value for node in facts.responding_nodes if node.is_known_quorate and node.guests_owned
+        node.guests_owned.or_none for node in facts.responding_nodes if node.is_known_quorate and node.guests_owned
     )
     return {guest.vmid for listing in listings if listing for guest in listing.guests if guest.node in names}
 
@@ -234,7 +234,7 @@ def _mentions_any(header: Header, guests: Collection[int]) -> bool:
 
 def _are_idle(holders: Sequence[Node], context: RunContext) -> bool:
     """Check that *holders* are known to have no running task of pvefleet and no armed revert timer."""
-    tasks = {node.name: node.detached.value for node in context.observe(frozenset({TASKS})).nodes if node.detached}
+    tasks = {node.name: node[TASKS].or_none for node in context.observe(frozenset({TASKS})).nodes if node.has(TASKS)}
     if any((found := tasks.get(node.name)) is None or any(task.running for task in found) for node in holders):
         return False
     outcomes = context.on_nodes(lambda node: run_script(node, _LIST_TIMERS, timeout=_TIMEOUT), holders, _TIMEOUT)

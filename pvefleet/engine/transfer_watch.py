@@ -7,7 +7,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 
 from pvefleet.core.formatting import duration, listed
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS, Transfer, TransferKind
 
 STALL_SECONDS = 1800.0
@@ -29,7 +29,7 @@ class Transfers:
 
     def may_be_running(self, facts: ClusterFacts) -> bool:
         """Check whether any node runs a transfer of this kind, or could not be asked."""
-        read = (node_value(facts, node.name, TRANSFERS) for node in facts.nodes)
+        read = (node[TRANSFERS].or_none for node in facts.nodes)
         return any(found is None or any(transfer.kind is self.kind for transfer in found) for found in read)
 
 
@@ -54,7 +54,7 @@ class TransferWatch:
         """Record a poll, and return whether it shows progress."""
         awaited = self.awaited
         nodes = [awaited.node] if awaited.node else [node.name for node in facts.responding_nodes]
-        read = {node: node_value(facts, node, TRANSFERS) for node in nodes}
+        read = {node: facts.node(node)[TRANSFERS].or_none for node in nodes}
         running = [(node, found) for node in nodes for found in read[node] or () if found.kind is awaited.kind]
         self._running = [(node, found) for node, found in running if found.vmid in awaited.vmids] or running
         self._is_unread = None in read.values()

@@ -69,7 +69,7 @@ def _new_moves(facts: ClusterFacts, consequences: Sequence[Consequences], known:
         return []
     ha = build_ha_model(facts)
     moves = {HaMove(vmid, node, MoveCause.COMMAND, True) for part in consequences for vmid, node in part.migrates}
-    if ha.resources is not None:
+    if ha.resources.is_read:
         before = {(move.vmid, move.node, move.is_due) for move in (*possible_moves(ha), *known)}
         later = (move for model in _models(facts, ha, consequences) for move in possible_moves(model))
         moves.update(move for move in later if (move.vmid, move.node, move.is_due) not in before)
@@ -107,7 +107,7 @@ def _exposure_findings(facts: ClusterFacts, consequences: Sequence[Consequences]
     for vmid, node in exposed:
         job = unsalvaged.job_to(view, vmid, node)
         move = next((move for move in moves if (move.vmid, move.node) == (vmid, node)), None)
-        if view.file is None or view.guests is None:
+        if view.file is None or not view.guests.is_read:
             cause = "replication.cfg or the guest list could not be read, so a replication may"
         elif job and not job.disabled:
             cause = f"replication job {job.id} is enabled, and would"
@@ -146,9 +146,9 @@ class DataGuard:
         if not steps:
             return {}
         facts = observe(frozenset({HA}))
-        if needs_volumes(facts, steps, self.known) or build_ha_model(facts).resources is None:
+        if needs_volumes(facts, steps, self.known) or not build_ha_model(facts).resources.is_read:
             facts = observe(READS)
-        if build_ha_model(facts).resources is None:
+        if not build_ha_model(facts).resources.is_read:
             return dict.fromkeys((step.id for step in steps), HA_UNREAD)
         together = self.findings(facts, steps)
         if not together:

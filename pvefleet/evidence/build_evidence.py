@@ -25,7 +25,9 @@ from pvefleet.core.node import VIA_LOCAL
 from pvefleet.evidence.checks import checked_reading
 from pvefleet.evidence.probe_types import Observations, ProbeAddress, ProbeRound, Suspect
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import ConfFile
+from pvefleet.facts.quorum.memberships import EVIDENCE
 
 _SSH_PORT = 22
 _CONNECTED = "connected"
@@ -141,7 +143,7 @@ def build_site_evidence(
 def _survivor(facts: ClusterFacts) -> str:
     """Return the local node if it is the only corosync member and no other node's sshd has responded; else empty."""
     here = next((node for node in facts.responding_nodes if node.via == VIA_LOCAL), None)
-    if here is None or here.quorum.value is None or len(here.quorum.value.members) > 1:
+    if here is None or not here.quorum.is_read or len(here.quorum.value.members) > 1:
         return ""
     errors = [node.error for node in facts.nodes if node is not here]
     all_silent = all(
@@ -173,7 +175,7 @@ def _from_peer(target: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], kno
     links = tuple((ProbeMethod.LINK, str(number)) for number, _ in (suspect_peer.addresses if suspect_peer else ()))
     paths = (*_MEMBER, *links, *(path for place in target.from_peers for path in place.paths))
     others = {member.nodeid for node in peers if node.name != peer.name and (member := known.by_name(node.name))}
-    status = peer.links.value
+    status = peer.links.or_none
     has_link = status is not None and any(
         link_peer.nodeid in others and link_peer.state == _CONNECTED
         for link in status.links
@@ -218,7 +220,7 @@ def _corosync(entry: NodeEntry, peer: NodeFacts, known: Membership) -> Iterator[
     if suspect_peer is None:
         yield ProbeResult(peer.name, ProbeMethod.MEMBER, "", ProbeSign.UNKNOWN, "not listed in corosync.conf")
         return
-    quorum, links, reach = peer.quorum.value, peer.links.value, peer.reach.value if peer.reach else None
+    quorum, links, reach = peer.quorum.or_none, peer.links.or_none, peer.reach.or_none if peer.reach else None
     if quorum is None:
         yield ProbeResult(
             peer.name, ProbeMethod.MEMBER, "", ProbeSign.UNKNOWN, f"{peer.quorum.source} could not be read"
@@ -245,16 +247,16 @@ def _corosync(entry: NodeEntry, peer: NodeFacts, known: Membership) -> Iterator[
 
 
 def _pmxcfs(entry: NodeEntry, peer: NodeFacts) -> Iterator[ProbeResult]:
-    for node in peer.members.value.nodes if peer.members.value else ():
+    for node in peer.members.value.nodes if peer.members.or_none else ():
         if node.name == entry.pve_name:
             sign = ProbeSign.ALIVE if node.online else ProbeSign.SILENT
             yield ProbeResult(peer.name, ProbeMethod.PMXCFS, "", sign, "online" if node.online else "offline")
 
 
 def _first_lrm_status(entry: NodeEntry, peer: NodeFacts) -> LrmStatus | None:
-    files = peer.ha.files.value if peer.ha else None
+    files = peer[HA].files.or_none
     seen = dict(files.lrms).get(entry.pve_name) if files else None
-    return seen.value if seen else None
+    return seen.or_none if seen else None
 
 
 def _lrm_activity(entry: NodeEntry, peer: NodeFacts, probed: ProbeRound) -> Iterator[ProbeResult]:
@@ -263,7 +265,7 @@ def _lrm_activity(entry: NodeEntry, peer: NodeFacts, probed: ProbeRound) -> Iter
     Both timestamps are by the node's own clock.
     """
     first = _first_lrm_status(entry, peer)
-    second = probed.lrm_status.value if probed.lrm_status else None
+    second = probed.lrm_status.or_none if probed.lrm_status else None
     if first is not None and second is not None:
         moved = abs(second.timestamp - first.timestamp)
         why = f"status timestamp advanced by {moved} s" if moved else "no status update"
@@ -272,8 +274,8 @@ def _lrm_activity(entry: NodeEntry, peer: NodeFacts, probed: ProbeRound) -> Iter
 
 def _fencing(entry: NodeEntry, peer: NodeFacts, powerless: float | None) -> FencingState:
     report = _first_lrm_status(entry, peer)
-    files = peer.ha.files.value if peer.ha else None
-    manager = files.manager.value if files else None
+    files = peer[HA].files.or_none
+    manager = files.manager.or_none if files else None
     return FencingState(
         peer=peer.name,
         state=report.state if report else None,
@@ -301,8 +303,8 @@ def certain_seconds_without_quorum(facts: ClusterFacts, node: str) -> float | No
         votes[_DEVICE] = device.votes
     histories = []
     for peer in peers:
-        formed = peer.formations.value if peer.formations else None
-        if peer.machine.value and formed:
+        formed = peer[EVIDENCE].or_none
+        if peer.machine.or_none and formed:
             if _has_qdevice_vote(peer, sum(votes.values())):
                 # The QDevice's vote can be dated only for the latest membership, which corosync logs again when that
                 # vote brings quorum.
@@ -316,13 +318,13 @@ def _allows_minority_quorum(peers: Sequence[NodeFacts], record: ConfFile | None)
     options = record.conf.find("quorum") if record else None
     configured = options is not None and any((options.get(key) or "0") != "0" for key in _MINORITY_OPTIONS)
     return configured or any(
-        not _MAJORITY_FLAGS.issuperset(peer.quorum.value.flags) for peer in peers if peer.quorum.value
+        not _MAJORITY_FLAGS.issuperset(peer.quorum.value.flags) for peer in peers if peer.quorum.or_none
     )
 
 
 def _has_qdevice_vote(peer: NodeFacts, votes: int) -> bool:
     """Check that the QDevice votes for the peer's partition and that expected votes have not been lowered."""
-    quorum = peer.quorum.value
+    quorum = peer.quorum.or_none
     if quorum is None or quorum.expected_votes < votes:
         return False
     return quorum.total_votes > sum(member.votes for member in quorum.members)

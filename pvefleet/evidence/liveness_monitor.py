@@ -223,7 +223,7 @@ class LivenessMonitor:
             for name, probed in found.items():
                 if (memory := self._dead.get(name)) is not None and name != vantage:
                     memory.signs |= dict.fromkeys(seen for seen in probed.results if seen.sign is ProbeSign.ALIVE)
-                    if probed.lrm_status is not None and probed.lrm_status.value is not None:
+                    if probed.lrm_status is not None and probed.lrm_status.is_read:
                         memory.reports.setdefault(vantage, probed.lrm_status)
         return found
 

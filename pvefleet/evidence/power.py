@@ -132,7 +132,7 @@ def quorate_viewers(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
 def guests_of(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
     """Return the guests that the cluster's guest list assigns to *entry*."""
     for node in facts.responding_nodes:
-        owned = node.guests_owned.value
+        owned = node.guests_owned.or_none
         if owned is not None:
             return tuple(f"{guest.vmid} ({guest.type})" for guest in owned.guests if guest.node == entry.pve_name)
     return ()

@@ -101,7 +101,7 @@ def _removal_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -
     if last and last.header.procedure == "cluster.reset":
         return  # A reset node has no cluster configuration left.
     with_directory = [
-        node.name for node in facts.responding_nodes if node.folders and entry.pve_name in (node.folders.value or ())
+        node.name for node in facts.responding_nodes if node.folders and entry.pve_name in node.folders.or_else(())
     ]
     if removal is not None or (with_directory and record is not None):
         evidence = [f"run {removal.header.id} by {removal.header.owner}"] if removal else []
@@ -196,7 +196,7 @@ def _forced_now(facts: ClusterFacts) -> Iterator[str]:
     elif status.expected_votes < configured:
         yield f"expected votes is {status.expected_votes}, but corosync.conf has {count(configured, 'vote')}"
     for node in facts.responding_nodes:
-        if node.quorum.value and node.members.value and node.members.value.cluster is None:
+        if node.quorum.or_none and node.members.or_none and node.members.value.cluster is None:
             yield f"{node.name}: pmxcfs is running in local mode"
 
 
@@ -226,11 +226,9 @@ def last_lrm_update(facts: ClusterFacts, pve_name: str) -> int | None:
     Its LRM writes every few seconds, even without HA resources, but only while the node is a quorate member.
     """
     agents = [
-        dict(node.ha.files.value.lrms).get(pve_name)
-        for node in facts.responding_nodes
-        if node.ha and node.ha.files.value
+        dict(node[HA].files.value.lrms).get(pve_name) for node in facts.responding_nodes if node[HA].files.or_none
     ]
-    return max((status.value.timestamp for status in agents if status and status.value), default=None)
+    return max((status.value.timestamp for status in agents if status and status.or_none), default=None)
 
 
 # -- Replication would overwrite unreplicated data ---------------------------------------------------------------------

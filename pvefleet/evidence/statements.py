@@ -94,4 +94,4 @@ def standing_statement(facts: ClusterFacts, runs: Iterable[KnownRun], node: str)
 
 
 def _clocks(facts: ClusterFacts) -> list[float]:
-    return [node.machine.value.clock for node in facts.responding_nodes if node.machine.value]
+    return [node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none]

@@ -15,9 +15,10 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
-from pvefleet.facts.guests.room import HOST_RESOURCES, STORAGE_ERRORS, STORAGE_STATES
+from pvefleet.facts.guests.room import HOST_RESOURCES, ROOM, STORAGE_ERRORS, STORAGE_STATES
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.facts.host.services import UNIT_JOURNALS
@@ -50,59 +51,57 @@ class AdviceNeed:
 
 def _is_a_node_missing(facts: ClusterFacts) -> bool:
     quorate = [node for node in facts.nodes if node.is_known_quorate]
-    members = (member for node in quorate if node.members.value for member in node.members.value.nodes)
+    members = (member for node in quorate if node.members.or_none for member in node.members.value.nodes)
     return bool(quorate) and not (
         all(node.responded for node in facts.nodes) and all(member.online for member in members)
     )
 
 
 def _has_a_lock_without_task(facts: ClusterFacts) -> bool:
-    sections = [node.guests for node in facts.nodes if node.guests]
+    sections = [node[GUEST_CONFIGS] for node in facts.nodes if node.has(GUEST_CONFIGS)]
     # A backup of several guests is one task without a VMID.
-    tasks = {task.upid.id or task.upid.type for section in sections for task in section.tasks.value or ()}
+    tasks = {task.upid.id or task.upid.type for section in sections for task in section.tasks.or_else(())}
     in_use = (None, "suspended", "backup" if "vzdump" in tasks else None)
-    files = (file for section in sections if section.files.value for file in section.files.value.files)
+    files = (file for section in sections if section.files.or_none for file in section.files.value.files)
     return any(file.conf and file.conf.get("lock") not in in_use and str(file.vmid) not in tasks for file in files)
 
 
 def _has_a_failing_job(facts: ClusterFacts) -> bool:
     """Check for a job that fails although its target is online. The state of a deleted job can remain."""
     for node in facts.responding_nodes:
-        if node.replication and node.replication.jobs.value and node.members.value:
+        if node[REPLICATION].jobs.or_none and node.members.or_none:
             online = {member.name for member in node.members.value.nodes if member.online}
-            guests = {job.guest for job in node.replication.jobs.value.jobs if not job.disabled}
-            states = node.replication.states.value or ()
+            guests = {job.guest for job in node[REPLICATION].jobs.value.jobs if not job.disabled}
+            states = node[REPLICATION].states.or_else(())
             if any(state.fail_count and state.target in online and state.guest in guests for state in states):
                 return True
     return False
 
 
 def _has_a_failed_start(facts: ClusterFacts) -> bool:
-    states = (node.machine_states.value for node in facts.nodes if node.machine_states)
+    states = (node[MACHINE_STATES].or_none for node in facts.nodes if node.has(MACHINE_STATES))
     return any(start.onboot for found in states if found for start in found.failed_starts)
 
 
 def _has_a_failed_backup(facts: ClusterFacts) -> bool:
     return any(
-        attempt.error for node in facts.nodes if (seen := node.get(BACKUP_TASKS)) for attempt in seen.value or ()
+        attempt.error for node in facts.nodes if (seen := node.get(BACKUP_TASKS)) for attempt in seen.or_else(())
     )
 
 
 def _has_an_offline_storage(facts: ClusterFacts) -> bool:
-    listings = (node.room.storages if node.room else node.get(STORAGE_STATES) for node in facts.responding_nodes)
-    return any(storage.status == "inactive" for seen in listings if seen for storage in seen.value or ())
+    listings = (node[ROOM].storages if node.has(ROOM) else node.get(STORAGE_STATES) for node in facts.responding_nodes)
+    return any(storage.status == "inactive" for seen in listings if seen for storage in seen.or_else(()))
 
 
 def _may_owe_a_guest(facts: ClusterFacts) -> bool:
     """Check for an existing guest that is held, is not running despite a recorded start, or awaits a failback."""
     owners: dict[int, str] = {}
     running: set[int] = set()
-    holds = {vmid for node in facts.nodes if (seen := node.get(HELD_GUESTS)) for vmid in seen.value or ()}
-    entries = [
-        entry for node in facts.nodes if (owed := node.get(OWED_STARTS)) for entry in (owed.value or {}).values()
-    ]
+    holds = {vmid for node in facts.nodes if (seen := node.get(HELD_GUESTS)) for vmid in seen.or_else(())}
+    entries = [entry for node in facts.nodes if (owed := node.get(OWED_STARTS)) for entry in owed.or_else({}).values()]
     for node in facts.responding_nodes if holds or entries else ():
-        owned, processes = node.guests_owned.value, node.guest_processes and node.guest_processes.value
+        owned, processes = node.guests_owned.or_none, node[GUESTS].processes.or_none
         owners.update((guest.vmid, guest.node) for guest in (owned.guests if owned else ()))
         running.update(processes.running if processes else ())
     starts = {entry.vmid for entry in entries if entry.is_start}
@@ -112,15 +111,15 @@ def _may_owe_a_guest(facts: ClusterFacts) -> bool:
 
 def _may_have_old_volumes(facts: ClusterFacts) -> bool:
     """Check for a node that is back, and on which a restored guest has left local volumes."""
-    records = (seen.value or {} for node in facts.nodes if (seen := node.get(OWED_STARTS)))
+    records = (seen.or_else({}) for node in facts.nodes if (seen := node.get(OWED_STARTS)))
     homes = {entry.home for record in records for entry in record.values() if entry.volumes}
     return _may_owe_a_guest(facts) and any(node.pve_name in homes for node in facts.responding_nodes)
 
 
 def _has_an_ha_node_crashed(facts: ClusterFacts) -> bool:
     """Check for a member of an HA cluster that has booted recently, after another member and without a shutdown."""
-    members = [(node.ha, node.machine.value) for node in facts.responding_nodes if node.is_known_quorate]
-    if not any(ha and ha.files.value and ha.files.value.resources.value for ha, _ in members):
+    members = [(node.get(HA), node.machine.or_none) for node in facts.responding_nodes if node.is_known_quorate]
+    if not any(ha and ha.files.or_none and ha.files.value.resources.or_none for ha, _ in members):
         return False
     longest = max((machine.uptime for _, machine in members if machine), default=0.0)
     return any(
@@ -137,7 +136,7 @@ REPAIR_START = AdviceNeed(
 )
 REPAIR_MIGRATION = AdviceNeed(
     (*REPAIR_JOB.sections, *REPAIR_START.sections),
-    lambda facts: any(node.ha and node.ha.failing_migrations for node in facts.nodes),
+    lambda facts: any(node.has(HA) and node[HA].failing_migrations for node in facts.nodes),
 )
 REPAIR_BACKUP = AdviceNeed((LOCAL_VOLUMES, VOLUMES, ZFS), _has_a_failed_backup)
 REPAIR_STORAGE = AdviceNeed((STORAGE_ERRORS, BACKUP_JOBS), _has_an_offline_storage)

@@ -237,10 +237,10 @@ def _with_actual_name(node: NodeFacts, nodes: Sequence[NodeFacts]) -> NodeFacts:
 
     The wrong name is then one finding, which blocks every change, instead of a missing and a surplus node.
     """
-    actual = node_name(node.machine.value.hostname) if node.machine.value else node.pve_name
+    actual = node_name(node.machine.value.hostname) if node.machine.or_none else node.pve_name
     if any(other.pve_name == actual for other in nodes):
         return node
-    files = (seen.value for other in nodes for seen in (other.conf_cluster_file, other.conf_running_file))
+    files = (seen.or_none for other in nodes for seen in (other.conf_cluster_file, other.conf_running_file))
     members = {entry.name for file in files if file for entry in file.conf.nodes}
     if actual not in members or node.pve_name in members:
         return node

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, fields, replace
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, cast
+from dataclasses import MISSING, dataclass, field, fields, replace
+from functools import cache
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from pvefleet.core.errors import NodeError
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, majority_fingerprint
-from pvefleet.facts.observation import Composite
+from pvefleet.facts.observation import Composite, Problem, ProblemKind, Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers, Section, SectionNotRequested
 
 if TYPE_CHECKING:
-    from parsers.apt_get_s import Upgrade
     from parsers.corosync_cfgtool_n import Reachability
     from parsers.corosync_cfgtool_s import LinkStatus
     from parsers.corosync_cmapctl import CmapDump
@@ -20,76 +21,57 @@ if TYPE_CHECKING:
     from parsers.pmxcfs_members import Members
     from parsers.pmxcfs_vmlist import VmList
     from parsers.pveversion import PveVersion
-    from pvefleet.core.errors import NodeError
     from pvefleet.core.evidence import Proof
-    from pvefleet.facts.agent.black_box import Agent, LastSeen
-    from pvefleet.facts.backup.backups import BackupStorages
-    from pvefleet.facts.boot.next_boot import NextBoot
-    from pvefleet.facts.database.contents import Database
-    from pvefleet.facts.guests.configs import GuestFacts
-    from pvefleet.facts.guests.listing import GuestProcesses, LocalGuests
-    from pvefleet.facts.guests.machine_states import MachineStates
-    from pvefleet.facts.guests.marks import GuestMarks
-    from pvefleet.facts.guests.pending_imports import PendingImport
-    from pvefleet.facts.guests.replication import ReplicationFacts
-    from pvefleet.facts.guests.room import CapacityFacts
-    from pvefleet.facts.guests.tasks import GuestTasks
-    from pvefleet.facts.host.health import HealthFacts
+    from pvefleet.facts.agent.black_box import Agent
     from pvefleet.facts.host.machine import Machine
-    from pvefleet.facts.host.packages import PackageState
     from pvefleet.facts.load import Load
-    from pvefleet.facts.observation import Seen
-    from pvefleet.facts.pve.acme import AcmeFacts
-    from pvefleet.facts.pve.certificates import CertificateFacts
-    from pvefleet.facts.pve.ha import HaFacts
-    from pvefleet.facts.pve.mentions import Mentions
     from pvefleet.facts.pve.pmxcfs import Pmxcfs
-    from pvefleet.facts.quorum.corosync import ConfFile, CorosyncFacts, CorosyncStart
-    from pvefleet.facts.quorum.fallback import FallbackFacts
-    from pvefleet.facts.quorum.memberships import Formation
-    from pvefleet.facts.quorum.preflight import PreflightFacts
+    from pvefleet.facts.quorum.corosync import ConfFile
     from pvefleet.facts.quorum.qnetd import QnetdFacts
-    from pvefleet.facts.runs.detached import DetachedTask
-    from pvefleet.facts.runs.held_run import HeldRun
     from pvefleet.facts.stalls import Stall
-    from pvefleet.facts.storage.ceph import CephFacts, CephStop
-    from pvefleet.facts.storage.volumes import StorageVolumes
-    from pvefleet.facts.storage.zfs import ZfsFacts
 
 T = TypeVar("T")
 UNKNOWN_HOST = "localhost"
 """The name of a standalone host whose saved configuration does not name it."""
 
 
-class _Shorthand(Generic[T]):
-    """A read-only attribute of :class:`NodeFacts` that returns what :meth:`NodeFacts.get` returns for a section.
+_NOT_REQUESTED = "not requested by this command"
+_PATH_STARTS: Mapping[str, tuple[str, ...]] = {
+    "corosync_start": ("corosync-start",),
+    "detached": ("tasks",),
+    "held_run": ("runs",),
+    "guests": ("guest-configs",),
+    "marks": ("guest-marks",),
+    "guest_tasks": ("guest-tasks",),
+    "replication": ("replication", "replication-config"),
+    "ceph_stop": ("ceph-stop",),
+    "room": ("room", "storages", "host-resources"),
+    "machine_states": ("machine-states",),
+    "formations": ("evidence",),
+    "snapshot_sizes": ("snapshot-sizes",),
+    "next_boot": ("next-boot",),
+    "last_seen": ("black-box",),
+}
+"""The names of the sections that the first word of a path such as ``next_boot.kernel`` stands for, if they differ.
 
-    Sections are given by name so that this module need not import their parsers. Of several names, the first one that
-    was requested is used. *index* selects one item of a section whose value is a tuple.
-
-    Inside a check, reading a section that is not in :attr:`NodeFacts.declared` raises :class:`SectionNotRequested`.
-    """
-
-    def __init__(self, *names: str, index: int | None = None) -> None:
-        self.names, self._index = names, index
-
-    def __get__(self, node: NodeFacts, _owner: type) -> T | None:
-        for name in self.names if node is not None else ():
-            if name in node.values:
-                value: T = node.values[name] if self._index is None else node.values[name][self._index]
-                return value
-        if node is not None and node.declared is not None and node.declared.isdisjoint(self.names):
-            raise SectionNotRequested(f"section {self.names[0]} was read, but no check declares it")
-        return None
+Such paths are subjects of findings, and operators pass them to ``--accept``.
+"""
+_PATH_ALIASES = {
+    "guests_here": ("guests", "listed"),
+    "guest_processes": ("guests", "processes"),
+    "pending_imports": ("guests", "imports"),
+    "mentions": ("mentions", "references"),
+    "ceph_services": ("mentions", "ceph_services"),
+}
+"""The section and the field of the paths that name a part of a section."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeFacts(Composite):
     """What one node reported about itself and the cluster.
 
-    The fields hold the facts of the base section. Read any other section with ``node[SECTION]``, or with
-    ``node.get(SECTION)`` in code that also runs without it. Attributes such as ``node.ha`` are shorthand for
-    the latter; a new section needs none.
+    The fields hold the facts of the base section. Read any other section with ``node[SECTION]``. Code that also runs
+    without the section asks ``node.has(SECTION)``, or uses the fallback ``node.get(SECTION)``.
     """
 
     name: str
@@ -137,40 +119,6 @@ class NodeFacts(Composite):
     declared: frozenset[str] | None = None
     """The names of the sections that the running checks declare; None outside ``cluster.check``."""
 
-    guests_here: ClassVar[_Shorthand[Seen[LocalGuests]]] = _Shorthand("guests", index=0)
-    guest_processes: ClassVar[_Shorthand[Seen[GuestProcesses]]] = _Shorthand("guests", index=1)
-    pending_imports: ClassVar[_Shorthand[Seen[tuple[PendingImport, ...]]]] = _Shorthand("guests", index=2)
-    corosync: ClassVar[_Shorthand[CorosyncFacts]] = _Shorthand("corosync")
-    corosync_start: ClassVar[_Shorthand[CorosyncStart]] = _Shorthand("corosync-start")
-    fallback: ClassVar[_Shorthand[Seen[FallbackFacts]]] = _Shorthand("fallback")
-    detached: ClassVar[_Shorthand[Seen[tuple[DetachedTask, ...]]]] = _Shorthand("tasks")
-    held_run: ClassVar[_Shorthand[Seen[HeldRun | None]]] = _Shorthand("runs")
-    health: ClassVar[_Shorthand[HealthFacts]] = _Shorthand("health")
-    certificates: ClassVar[_Shorthand[CertificateFacts]] = _Shorthand("certificates")
-    acme: ClassVar[_Shorthand[Seen[AcmeFacts]]] = _Shorthand("acme")
-    guests: ClassVar[_Shorthand[GuestFacts]] = _Shorthand("guest-configs")
-    marks: ClassVar[_Shorthand[GuestMarks]] = _Shorthand("guest-marks")
-    guest_tasks: ClassVar[_Shorthand[Seen[GuestTasks]]] = _Shorthand("guest-tasks")
-    ha: ClassVar[_Shorthand[HaFacts]] = _Shorthand("ha")
-    replication: ClassVar[_Shorthand[ReplicationFacts]] = _Shorthand("replication", "replication-config")
-    mentions: ClassVar[_Shorthand[Seen[Mentions]]] = _Shorthand("mentions", index=0)
-    ceph_services: ClassVar[_Shorthand[Seen[tuple[str, ...]]]] = _Shorthand("mentions", index=1)
-    ceph: ClassVar[_Shorthand[CephFacts]] = _Shorthand("ceph")
-    ceph_stop: ClassVar[_Shorthand[CephStop]] = _Shorthand("ceph-stop")
-    zfs: ClassVar[_Shorthand[ZfsFacts]] = _Shorthand("zfs")
-    volumes: ClassVar[_Shorthand[Seen[tuple[StorageVolumes, ...]]]] = _Shorthand("volumes")
-    backups: ClassVar[_Shorthand[Seen[BackupStorages]]] = _Shorthand("backups")
-    room: ClassVar[_Shorthand[CapacityFacts]] = _Shorthand("room", "storages", "host-resources")
-    machine_states: ClassVar[_Shorthand[Seen[MachineStates]]] = _Shorthand("machine-states")
-    formations: ClassVar[_Shorthand[Seen[tuple[Formation, ...]]]] = _Shorthand("evidence")
-    snapshot_sizes: ClassVar[_Shorthand[Seen[Mapping[str, int]]]] = _Shorthand("snapshot-sizes")
-    database: ClassVar[_Shorthand[Seen[Database]]] = _Shorthand("database")
-    preflight: ClassVar[_Shorthand[PreflightFacts]] = _Shorthand("preflight")
-    next_boot: ClassVar[_Shorthand[Seen[NextBoot]]] = _Shorthand("next-boot")
-    packages: ClassVar[_Shorthand[Seen[PackageState]]] = _Shorthand("packages")
-    upgrade: ClassVar[_Shorthand[Seen[Upgrade]]] = _Shorthand("upgrade")
-    last_seen: ClassVar[_Shorthand[Seen[tuple[LastSeen, ...]]]] = _Shorthand("black-box")
-
     @property
     def responded(self) -> bool:
         """Whether the node responded to the poll."""
@@ -179,7 +127,7 @@ class NodeFacts(Composite):
     @property
     def is_known_quorate(self) -> bool:
         """Whether the node reports that it has quorum. False if its quorum state is unknown."""
-        return bool(self.quorum.value and self.quorum.value.quorate)
+        return bool(self.quorum.or_none and self.quorum.value.quorate)
 
     @property
     def expected_name(self) -> str:
@@ -187,20 +135,25 @@ class NodeFacts(Composite):
         return self.misnamed_as or self.pve_name
 
     def __getitem__(self, section: ParsedSection[T]) -> T:
-        """Return the value of *section*. If the node did not respond, its observations carry the node's error.
+        """Return the value of *section*. Without that section, all of its observations are unread.
 
         Raises:
-            SectionNotRequested: the poll did not request *section*.
+            SectionNotRequested: ``cluster.check`` is running, and none of its checks declares *section*.
         """
-        if section not in self.sections:
-            raise SectionNotRequested(f"section {section.name} was read but not requested")
-        if section.name in self.values:
-            return cast("T", self.values[section.name])
-        return section.parse(PollAnswers({}, 0.0, 0.0, missing=str(self.error), sections=self.sections))
+        for name in section.names:
+            if name in self.values:
+                return cast("T", self.values[name])
+        if self.declared is not None and self.declared.isdisjoint(section.names):
+            raise SectionNotRequested(f"section {section.name} was read, but no check declares it")
+        return cast("T", _unread(section, str(self.error or _NOT_REQUESTED)))
+
+    def has(self, section: ParsedSection[Any]) -> bool:
+        """Return whether *section* was requested, and the node has responded with a value for it."""
+        return any(self.values.get(name) is not None for name in section.names)
 
     def get(self, section: ParsedSection[T]) -> T | None:
         """Return the value of *section*, or None if it was not requested or the node did not respond."""
-        return self.values.get(section.name)
+        return self[section] if self.has(section) else None
 
     def with_value(self, section: ParsedSection[T], value: T) -> NodeFacts:
         """Return a copy in which *section* has *value*."""
@@ -211,6 +164,15 @@ class NodeFacts(Composite):
         removed = {section.name for section in sections}
         values = {name: value for name, value in self.values.items() if name not in removed}
         return replace(self, sections=self.sections.difference(sections), values=values)
+
+    def part(self, name: str) -> object:
+        """Return the field or the section with which a path such as ``ha.files`` starts; None if it was not read."""
+        if name in _PATH_ALIASES:
+            section, attribute = _PATH_ALIASES[name]
+            return getattr(self.values[section], attribute) if section in self.values else None
+        if hasattr(self, name):
+            return getattr(self, name)
+        return next((self.values[key] for key in _PATH_STARTS.get(name, (name,)) if key in self.values), None)
 
     def parts(self) -> Iterator[object]:
         """Yield the value of every field and every section; a section's tuple is yielded item by item."""
@@ -272,8 +234,8 @@ class ClusterFacts:
         return tuple(node for node in self.nodes if node.responded)
 
     def node(self, name: str) -> NodeFacts:
-        """Return the node *name*, which must be among the polled nodes."""
-        return next(node for node in self.nodes if node.name == name)
+        """Return the node *name*. If it was not polled, it counts as a node that has not responded."""
+        return self.find_node(name) or _unlisted_node(name)
 
     def find_node(self, name: str) -> NodeFacts | None:
         """Return the node *name*, or None if it was not polled."""
@@ -284,7 +246,7 @@ class ClusterFacts:
         return next((node for node in self.nodes if node.name == name and node.responded), None)
 
     def declaring(self, sections: Iterable[Section]) -> ClusterFacts:
-        """Return a copy in which an attribute such as ``node.zfs`` raises unless its section is in *sections*."""
+        """Return a copy in which ``node[SECTION]`` raises for a missing section that is not in *sections*."""
         names = frozenset(section.name for section in sections)
         return replace(self, nodes=tuple(replace(node, declared=names) for node in self.nodes))
 
@@ -295,7 +257,14 @@ class ClusterFacts:
         return majority_fingerprint([node.fingerprint for node in quorate_first])
 
 
-def node_value(facts: ClusterFacts, node: str, section: ParsedSection[Seen[T]]) -> T | None:
-    """Return the value of *section* on *node*, or None if it was not read."""
-    seen = next((member.get(section) for member in facts.responding_nodes if member.name == node), None)
-    return seen.value if seen else None
+@cache
+def _unread(section: ParsedSection[Any], reason: str) -> Any:
+    """Return the value of *section* in which every observation has the problem *reason*."""
+    return section.parse(PollAnswers({}, 0.0, 0.0, missing=reason, sections=frozenset({section})))
+
+
+def _unlisted_node(name: str) -> NodeFacts:
+    error = NodeError(name, "it is not listed in hosts.toml")
+    unread: Seen[Any] = Seen("the node's state", problem=Problem(ProblemKind.NOT_READ, str(error)))
+    base = {item.name: unread for item in fields(NodeFacts) if item.default is MISSING and "Seen" in str(item.type)}
+    return NodeFacts(name=name, pve_name=name, via="", error=error, seconds=0.0, **cast("Any", base))

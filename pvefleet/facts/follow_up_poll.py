@@ -16,6 +16,7 @@ from pvefleet.facts.agent import black_box
 from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts, facts_script
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests import configs as guest_configs
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Source
@@ -71,7 +72,7 @@ def with_black_boxes(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawF
     """Return *raw_facts* with the agents' records of nodes that cannot report their guests."""
     readings = {outcome.node: outcome.value for outcome in raw_facts.outcomes if outcome.value}
     agent_nodes = [name for name, reading in readings.items() if black_box.parse_agent(reading.answers)]
-    unresponsive = [node.pve_name for node in facts.nodes if node.guests_owned.value is None]
+    unresponsive = [node.pve_name for node in facts.nodes if not node.guests_owned.is_read]
     if not agent_nodes or not unresponsive:
         return raw_facts
     source = black_box.last_seen_source(unresponsive)
@@ -114,13 +115,13 @@ def _node_to_poll(facts: ClusterFacts) -> NodeFacts | None:
     read = {
         file.vmid
         for node in facts.responding_nodes
-        if node.guests and node.guests.files.value
-        for file in node.guests.files.value.files
+        if node[GUEST_CONFIGS].files.or_none
+        for file in node[GUEST_CONFIGS].files.value.files
     }
 
     def missing(node: NodeFacts) -> int:
-        files = node.guests.files.value if node.guests else None
-        if files is None or files.everything or node.guests_owned.value is None:
+        files = node[GUEST_CONFIGS].files.or_none
+        if files is None or files.everything or not node.guests_owned.is_read:
             return 0
         return sum(guest.vmid not in read for guest in node.guests_owned.value.guests)
 

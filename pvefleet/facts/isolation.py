@@ -32,12 +32,12 @@ def follow_up_request(facts: ClusterFacts, *, has_network: bool) -> tuple[list[s
     """Return the nodes to poll again, and the sources to read on them. There are no nodes in a healthy cluster."""
     sources = () if has_network else _NETWORK_SOURCES
     clustered = [
-        node for node in facts.responding_nodes if node.conf_running_file.value or node.conf_cluster_file.value
+        node for node in facts.responding_nodes if node.conf_running_file.or_none or node.conf_cluster_file.or_none
     ]
-    views = [(node, quorum) for node in clustered if (quorum := node.quorum.value)]
+    views = [(node, quorum) for node in clustered if (quorum := node.quorum.or_none)]
     if views:
         main, view = min(views, key=lambda pair: (not pair[1].quorate, -len(pair[1].members), pair[1].nodeid))
-        file = main.conf_running_file.value or main.conf_cluster_file.value
+        file = main.conf_running_file.or_none or main.conf_cluster_file.or_none
         entries = {entry.name: entry for entry in (file.conf.nodes if file else ())}
         present = {member.nodeid for member in view.members}
         listed = [node for node in clustered if node.pve_name in entries]
@@ -50,7 +50,7 @@ def follow_up_request(facts: ClusterFacts, *, has_network: bool) -> tuple[list[s
 
 def is_alone(node: NodeFacts) -> bool:
     """Check that the node's corosync.conf lists other nodes, and that corosync reports none of them as a member."""
-    file, quorum = node.conf_running_file.value or node.conf_cluster_file.value, node.quorum.value
+    file, quorum = node.conf_running_file.or_none or node.conf_cluster_file.or_none, node.quorum.or_none
     if quorum and any(member.nodeid not in (0, quorum.nodeid) for member in quorum.members):
         return False
     return file is not None and len(file.conf.nodes) > 1
@@ -66,7 +66,7 @@ def firewall_of(node: NodeFacts) -> Firewall | None:
     """Return the node's firewall from either section; None if it is disabled or was not read."""
     follow_up = node.get(ISOLATION)
     seen = follow_up.firewall if follow_up and follow_up.firewall else node.get(FIREWALL)
-    return seen.value if seen else None
+    return seen.or_none if seen else None
 
 
 def probe_of(node: NodeFacts) -> SplitProbe | None:

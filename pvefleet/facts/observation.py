@@ -1,13 +1,21 @@
-"""The result of reading one source: a value, or the reason why there is none. A default never replaces either."""
+"""The result of reading one source: a value, or the reason why there is none.
+
+``seen.value`` raises :class:`Unread` if there is no value, so an unread source cannot be mistaken for an empty source.
+The engine and the reports turn that error into "unknown". Code that can do without the value says so by name, with
+``is_read``, ``or_none`` or ``or_else``.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass, replace
 from enum import StrEnum
 from typing import Any, Generic, TypeVar
 
+from pvefleet.core.errors import SourceUnread
+
 T = TypeVar("T")
+D = TypeVar("D")
 
 NOT_KEPT = "not included in the saved file"
 """The message for a source that a black box or a backup does not contain."""
@@ -40,16 +48,63 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Seen(Generic[T]):
-    """An observation: a value, or the problem that prevented it. *source* is the command or file that was read."""
+    """An observation: a value, or the problem that prevented it.
+
+    Attributes:
+        source: the command or file that was read.
+        or_none: the value, or None if there is none.
+    """
 
     source: str
-    value: T | None = None
+    or_none: T | None = None
     problem: Problem | None = None
+
+    @classmethod
+    def derived(cls, source: str, value: T | None) -> Seen[T]:
+        """Return a cluster-wide observation of *source*. *value* is None if no suitable node has supplied it."""
+        return cls(source, value) if value is not None else cls(source, problem=Problem(ProblemKind.NOT_READ, ""))
+
+    @property
+    def value(self) -> T:
+        """The value. Raise :class:`Unread` if there is none."""
+        if self.or_none is None:
+            raise Unread(self)
+        return self.or_none
+
+    @property
+    def is_read(self) -> bool:
+        """Whether there is a value."""
+        return self.or_none is not None
+
+    def or_else(self, fallback: D) -> T | D:
+        """Return the value, or *fallback*. This is for views, and for decisions that are safe without the source."""
+        return fallback if self.or_none is None else self.or_none
+
+    def with_value(self, value: T) -> Seen[T]:
+        """Return the observation of the same source with another value."""
+        return replace(self, or_none=value)
 
     @property
     def kind(self) -> ProblemKind | None:
         """The kind of problem, or None if a value was read."""
         return self.problem.kind if self.problem else None
+
+
+class Unread(SourceUnread):
+    """Code has asked for the value of the observation *seen*, which has none. The result of that code is unknown."""
+
+    def __init__(self, seen: Seen[Any]) -> None:
+        super().__init__(describe_unread(seen))
+        self.seen = seen
+
+
+def describe_unread(seen: Seen[Any], node: str = "") -> str:
+    """Return a clause that says which source is unread, on which *node* if that is known, and why."""
+    where = f" on {node}" if node else ""
+    if seen.kind is ProblemKind.TIMED_OUT:
+        return f"{seen.source}{where} could not be read: timed out"
+    why = f": {seen.problem.message}" if seen.problem and seen.problem.message else ""
+    return f"{seen.source}{where} could not be read{why}"
 
 
 class Composite:
@@ -59,6 +114,10 @@ class Composite:
 
     def parts(self) -> Iterator[object]:
         """Yield the values that the record consists of."""
+        raise NotImplementedError
+
+    def part(self, name: str) -> object:
+        """Return the part with which a path for :func:`observations_at` starts, or None if it was not read."""
         raise NotImplementedError
 
 
@@ -79,5 +138,8 @@ def observations_at(record: object, paths: Iterable[str]) -> Iterator[Seen[Any]]
     for path in paths:
         found = record
         for name in filter(None, path.split(".")):
-            found = None if found is None else getattr(found, name)
+            if isinstance(found, Composite):
+                found = found.part(name)
+            elif found is not None:
+                found = getattr(found, name)
         yield from observations_in(found)

@@ -38,7 +38,7 @@ def read_contacts(node: Node, nonce: str) -> dict[str, Contact]:
     except NodeError:
         return {}
     copy = _parse_agent_copy(answers.by_name["copy"].stdout)
-    members = answers.read("members", "/etc/pve/.members", pmxcfs_members.read).value
+    members = answers.read("members", "/etc/pve/.members", pmxcfs_members.read).or_none
     if members is None or not members.nodes:
         return copy
     found = {}

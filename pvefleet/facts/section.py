@@ -55,6 +55,8 @@ class ParsedSection(Section, Generic[T_co]):
     Attributes:
         parse: builds the value from a node's answers. It must accept missing answers, as :meth:`Answers.read` does.
             If it returns a :class:`Seen`, status reports name a failed source automatically.
+        names: the section's name, followed by those of its *subsets*. A subset has the same parser and fewer sources,
+            and supplies the value if a poll has requested only the subset.
     """
 
     def __init__(
@@ -65,9 +67,11 @@ class ParsedSection(Section, Generic[T_co]):
         *,
         notes_only: bool = False,
         is_deferred: bool = False,
+        subsets: Sequence[Section] = (),
     ) -> None:
         super().__init__(name, sources, notes_only=notes_only)
         self.parse, self.is_deferred = parse, is_deferred
+        self.names = (name, *(subset.name for subset in subsets))
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +89,7 @@ class PollAnswers(Answers):
 
 
 class SectionNotRequested(LookupError):
-    """Code read a section that its command or check did not request. This is always a bug."""
+    """A check of ``cluster.check`` has read a section that no check declares. This is always a bug."""
 
 
 @cache

@@ -15,6 +15,7 @@ from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts
 from pvefleet.cluster.replicas.model import effective_target, replication_view, storages_by_id
 from pvefleet.evidence.last_write import LastWriteBounds, last_write_bounds
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.failover.decision import Decision, NotMoved, Risk
 from pvefleet.failover.placement import PlacementTerms, place_guests
 from pvefleet.failover.starts import StartPolicy, is_wanted_running, known_states
@@ -99,9 +100,9 @@ def decide_failover(
         if risk and f"{risk.code}:{guest.vmid}" in accepted:
             why, risk = "", None
             released[guest.vmid] = sid_of(guest)
-            wanted = replace(wanted, onboot=is_wanted_by_ha((ha.resources or {})[sid_of(guest)]))
-        recovered_by_ha = bool(why) and risk is None and ha.resources is not None
-        if recovered_by_ha and is_wanted_by_ha((ha.resources or {})[sid_of(guest)]):
+            wanted = replace(wanted, onboot=is_wanted_by_ha(ha.resources.or_else({})[sid_of(guest)]))
+        recovered_by_ha = bool(why) and risk is None and ha.resources.is_read
+        if recovered_by_ha and is_wanted_by_ha(ha.resources.or_else({})[sid_of(guest)]):
             ha_memory += wanted.memory
         why = untouchable.get(guest.vmid, why)
         if why:
@@ -160,16 +161,16 @@ def candidate_nodes(facts: ClusterFacts, options: FailoverOptions) -> tuple[Targ
 
 def cluster_time(facts: ClusterFacts) -> float:
     """Return the Unix time of a quorate node, or 0 if none was read."""
-    return next((node.replication.clock for node in quorate_nodes(facts) if node.replication), 0.0)
+    return next((node[REPLICATION].clock for node in quorate_nodes(facts) if node.has(REPLICATION)), 0.0)
 
 
 def cluster_storages(facts: ClusterFacts) -> Mapping[str, Storage] | None:
     """Return the cluster's storages by name, or None if no node of the main partition reported them."""
     if facts.is_config_only:
-        return replication_view(facts).storages
+        return replication_view(facts).storages.or_none
     main = membership(facts).main
     for node in facts.responding_nodes:
-        found = node.replication.storages.value if node.replication else None
+        found = node[REPLICATION].storages.or_none
         if found is not None and main and node.name in main.viewers:
             return storages_by_id(facts, found)
     return None
@@ -194,9 +195,9 @@ def _unmovable_guests(facts: ClusterFacts, inventory: GuestInventory, lost: str)
 
 def why_left_to_ha(guest: Guest, ha: HaModel) -> tuple[str, Risk | None]:
     """Return why a guest is left to HA and, if HA will not recover it, the risk to accept to move it anyway."""
-    if ha.resources is None:
+    if not ha.resources.is_read:
         return "the HA configuration could not be read, so the guest may be an HA resource", None
-    resource = ha.resources.get(sid_of(guest))
+    resource = ha.resources.value.get(sid_of(guest))
     disarm = ha.manager.disarm if ha.manager else None
     if resource is None or resource.state == "ignored" or (disarm is not None and disarm.mode == "ignore"):
         return "", None

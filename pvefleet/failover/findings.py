@@ -111,7 +111,7 @@ def failover_findings(facts: ClusterFacts, options: FailoverOptions) -> Iterator
         else:
             yield NO_QUORUM.finding(subject, "the remaining nodes are not quorate", votes=max(1, status.total_votes))
         return
-    if len(members.partitions) > 1 or guest_owners(facts) is None:
+    if len(members.partitions) > 1 or not guest_owners(facts).is_read:
         yield NODES_DISAGREE.finding(
             facts.cluster or "cluster", "the reachable nodes disagree on the cluster membership or on guest ownership"
         )
@@ -135,7 +135,7 @@ def failover_findings(facts: ClusterFacts, options: FailoverOptions) -> Iterator
 
 def is_futile(facts: ClusterFacts, options: FailoverOptions) -> bool:
     """Check that the node has guests, but that none could be moved even if it were confirmed down."""
-    if not quorate_nodes(facts) or guest_owners(facts) is None:
+    if not quorate_nodes(facts) or not guest_owners(facts).is_read:
         return False
     decision = decide_failover(facts, options)
     return bool(decision.staying) and not (decision.going or any(guest.risks for guest in decision.staying))

@@ -35,7 +35,7 @@ def restore_advice(facts: ClusterFacts, options: FailoverOptions, vmids: Sequenc
         yield manual_step(f"repair {lost}, or move its disks to another server: they have the only copy")
     if not newest:
         return
-    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.value), default=0.0)
+    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none), default=0.0)
     age = f"{'up to ' if len(newest) > 1 else ''}{span(max(0.0, now - min(newest.values())))}"
     yield remark(f"no replica of {format_vmids(list(newest))}; the newest backup is {age} old")
     *later, first = _restore_commands(facts, options, list(newest))

@@ -79,7 +79,7 @@ def stale_imports_ended(
     if processes is None:
         return unmet(pending_imports.describe_unread(node)) if arriving else MET
     disks = {disk for guest in arriving for disk in guest.disks}
-    owners = gates.guest_owners(facts) or {}
+    owners = gates.guest_owners(facts).or_else({})
     senders = {member.name for member in gates.quorate_nodes(facts)} - {node, source}
 
     def is_stale(process: PendingImport) -> bool:

@@ -81,7 +81,7 @@ def is_quorum_forced(facts: ClusterFacts) -> bool:
 
     In local mode, pmxcfs reports no cluster.
     """
-    if any(node.members.value and node.members.value.cluster is None for node in quorate_nodes(facts)):
+    if any(node.members.or_none and node.members.value.cluster is None for node in quorate_nodes(facts)):
         return True
     seen, configured = expected.main_quorum_status(facts), expected.configured_votes(facts)
     return seen is not None and configured is not None and seen.expected_votes < configured

@@ -7,15 +7,15 @@ from itertools import count
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.storage.naming import base_name
 
 
 def listed_names(facts: ClusterFacts, node: str, storage: str) -> frozenset[str] | None:
     """Return the names of the volumes on a local storage of *node*, or None if the storage was not listed."""
-    seen = (node_value(facts, node, LOCAL_VOLUMES) or {}).get(storage)
-    return seen.value if seen else None
+    seen = facts.node(node)[LOCAL_VOLUMES].or_else({}).get(storage)
+    return seen.or_none if seen else None
 
 
 def new_paths(disk: str, storage: Storage, existing: Collection[str]) -> dict[str, str]:

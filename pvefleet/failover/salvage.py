@@ -97,24 +97,24 @@ def _old_volumes(facts: ClusterFacts, node: str, selector: str) -> Iterator[OldV
 
 def _volumes_of_restored_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[SalvagedVolume]:
     view, pool = quorate_view(facts), pool_of(facts, node)
-    if view is None or view.storages is None:
+    if view is None or not view.storages.is_read:
         return
     for old in _old_volumes(facts, node, selector):
         # If the owner lacks the disks, these volumes are the guest's last copy and must keep their names.
         if not old.to_salvage or old.unknown or disks_missing_on_owner(facts, old.vmid):
             continue
         for volume in old.to_salvage:
-            storage = view.storages[volume.partition(":")[0]]
+            storage = view.storages.value[volume.partition(":")[0]]
             if not is_local_zfs(storage):
                 paths = new_paths(volume_name(volume), storage, listed_names(facts, node, storage.id) or ())
                 yield from (SalvagedVolume(old.vmid, *pair, lvm_storage=storage.id) for pair in paths.items())
-            elif pool and (dataset := dataset_of(volume, view.storages)) in pool.datasets:
+            elif pool and (dataset := dataset_of(volume, view.storages.value)) in pool.datasets:
                 yield _salvaged_volume(old.vmid, dataset, pool)
 
 
 def _replicated_volumes(facts: ClusterFacts, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
     view, pool = quorate_view(facts), pool_of(facts, node)
-    if view is None or pool is None or view.storages is None:
+    if view is None or pool is None or not view.storages.is_read:
         return ()
     chosen = frozenset(select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids)
     pools = {member.name: pool_of(facts, member.name) for member in facts.responding_nodes}
@@ -125,7 +125,7 @@ def _replicated_volumes(facts: ClusterFacts, node: str, selector: str) -> tuple[
     jobs = tuple(replace(job, disabled=True) if job.id in displaced else job for job in view.jobs)
     strict, stopped = replace(view, jobs=jobs), {job.id for job in jobs if job.disabled}
     found: list[SalvagedVolume] = []
-    for vmid, (owner, _) in sorted((view.guests or {}).items()):
+    for vmid, (owner, _) in sorted(view.guests.or_else({}).items()):
         owner_pool = pools.get(owner)
         # If the owner lacks the disks, these volumes are the guest's last copy and must keep their names.
         if vmid not in chosen or owner == node or owner_pool is None or disks_missing_on_owner(facts, vmid):
@@ -134,7 +134,7 @@ def _replicated_volumes(facts: ClusterFacts, node: str, selector: str) -> tuple[
         data = target_only_data_in_pools(strict, job, (owner, owner_pool), (node, pool))
         if data is None:
             continue
-        volumes = replicated_datasets(vmid, view.configs[vmid], view.storages)
+        volumes = replicated_datasets(vmid, view.configs[vmid], view.storages.value)
         detached = _detached_disks(view, vmid, volumes, pool, stale={volume.dataset for volume in data if volume.stale})
         # No run deletes a disk that was added after the last replication, but nothing refers to that data any more.
         if data or (detached and job in stopped):
@@ -171,7 +171,7 @@ def _salvaged_volume(vmid: int, dataset: str, pool: Pool) -> SalvagedVolume:
 def _unread(facts: ClusterFacts) -> str:
     """Return a node that may have ZFS volumes but whose volumes were not read, or an empty string."""
     for node in facts.nodes:
-        seen = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
+        seen = (node[ZFS].datasets, node[ZFS].snapshots) if node.has(ZFS) else ()
         if not seen or any(source.problem and source.kind is not ProblemKind.ABSENT for source in seen):
             return node.name
     return ""
@@ -180,8 +180,8 @@ def _unread(facts: ClusterFacts) -> str:
 def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
     """Refuse if a selected guest has volumes on *node* that cannot be compared with those on its owner."""
     view, pool = require_quorate_view(facts), pool_of(facts, node)
-    if view.storages is None or view.guests is None:
-        missing = "storage.cfg" if view.storages is None else "the guest list"
+    if not view.storages.is_read or not view.guests.is_read:
+        missing = "storage.cfg" if not view.storages.is_read else "the guest list"
         raise Refused(
             f"cannot check {node} for unreplicated data: {missing} could not be read",
             hint=suggest(f"{PROGRAM} cluster.check"),
@@ -256,7 +256,7 @@ def _blocked_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[t
         owner, conf = view.node_of(vmid), view.configs.get(vmid)
         if pool is None or conf is None or owner == node:
             continue
-        datasets = replicated_datasets(vmid, conf, view.storages or {}).values()
+        datasets = replicated_datasets(vmid, conf, view.storages.or_else({})).values()
         present, owner_pool = [name for name in datasets if name in pool.datasets], pool_of(facts, owner)
         is_expected = present or vmid in replicated
         unavailable = pool.unavailable(datasets) if is_expected else unavailable_for_guest(facts, node, vmid)

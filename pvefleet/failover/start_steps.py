@@ -88,7 +88,7 @@ def start_steps(guests: Sequence[Relocated], handover: Takeover) -> tuple[Step, 
 
 def _failed_start_repairs(facts: ClusterFacts, *, guests: Sequence[Relocated], key: str) -> Iterator[NextStep]:
     """Yield a start for each moved guest that did not come up. A resume repeats only starts that were cancelled."""
-    owners = gates.guest_owners(facts) or {}
+    owners = gates.guest_owners(facts).or_else({})
     tasks = [task_on(facts, node=guest.target, task=takeover_checks.task_name("start", guest, key)) for guest in guests]
     if any(task and (task.running or task.exit == REFUSED) for task in tasks):
         return

@@ -43,7 +43,7 @@ def is_wanted_running(facts: ClusterFacts, policy: StartPolicy, guest: Needs, wa
         return guest.onboot
     if policy is StartPolicy.WAS_RUNNING:
         return guest.onboot if was_running is None else was_running
-    held = held_guests(facts)
+    held = held_guests(facts).or_none
     if held is None or guest.vmid in held or guest.lock == "suspended":
         # A hold turns onboot off, and a hibernated VM was not running.
         return guest.onboot and was_running is not False
@@ -92,7 +92,7 @@ def _why_not_started(facts: ClusterFacts, policy: StartPolicy, guest: Relocated,
         return "interrupted rollback"
     if guest.lacks_to_start:
         return "missing a device, file or key"
-    if site_held_for(facts, guest.vmid) or guest.vmid in (held_guests(facts) or ()):
+    if site_held_for(facts, guest.vmid) or guest.vmid in held_guests(facts).or_else(()):
         return "held"
     if policy is StartPolicy.NONE:
         return "--start none"

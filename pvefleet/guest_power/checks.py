@@ -15,6 +15,7 @@ from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.instances import GUEST_INSTANCES
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import FROZEN, MACHINE_STATES, RUNNING
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.guest_power.premise import PowerGuest
@@ -29,7 +30,7 @@ _START_TASKS = ("qmstart", "vzstart")
 def was_read(facts: ClusterFacts, name: str) -> bool:
     """Return whether it is known which guests a node is running."""
     node = facts.responding_node(name)
-    return bool(node and node.guest_processes and node.guest_processes.value)
+    return bool(node and node[GUESTS].processes.or_none)
 
 
 def can_overrule_shutdown(facts: ClusterFacts, name: str) -> bool:
@@ -48,7 +49,7 @@ def instance_of(facts: ClusterFacts, guest: PowerGuest) -> str | None:
     """Return the identifier of the guest's process: empty if it has none, None if that is unknown."""
     node = facts.responding_node(guest.node)
     seen = node.get(GUEST_INSTANCES) if node else None
-    return None if seen is None or seen.value is None else seen.value.get(guest.vmid, "")
+    return None if seen is None or not seen.is_read else seen.value.get(guest.vmid, "")
 
 
 def managed_state(facts: ClusterFacts, guest: PowerGuest) -> str | None:
@@ -57,9 +58,9 @@ def managed_state(facts: ClusterFacts, guest: PowerGuest) -> str | None:
     if node and in_no_cluster(node) and guest.node in hosts_outside_cluster(facts):
         return ""
     ha = build_ha_model(facts)
-    if ha.resources is None:
+    if not ha.resources.is_read:
         return None
-    state = settings_of(ha.resources[guest.sid]).state if guest.sid in ha.resources else IGNORED
+    state = settings_of(ha.resources.value[guest.sid]).state if guest.sid in ha.resources.value else IGNORED
     if state != IGNORED and ha.manager is None:
         return None
     disarm = ha.manager.disarm if ha.manager and is_natively_disarmed(ha) else None
@@ -80,7 +81,7 @@ def last_task(facts: ClusterFacts, guest: PowerGuest) -> GuestTask | None:
 
 @cached_per_facts
 def _last_tasks(facts: ClusterFacts) -> Mapping[tuple[str, int | None], GuestTask]:
-    listings = ((node.name, seen.value) for node in facts.responding_nodes if (seen := node.get(GUEST_TASKS)))
+    listings = ((node.name, seen.or_none) for node in facts.responding_nodes if (seen := node.get(GUEST_TASKS)))
     return {(name, task.vmid): task for name, listing in listings if listing for task in listing.tasks}
 
 
@@ -186,7 +187,7 @@ def ha_has_accepted_request(facts: ClusterFacts, *, guest: PowerGuest, running: 
     if state and (state == STARTED) == running:
         return MET
     ha = build_ha_model(facts)
-    queue = ha.files.commands.value if ha.files else None
+    queue = ha.files.commands.or_none if ha.files else None
     written_at = (ha.manager.timestamp if ha.manager else None) or 0
     # The CRM empties its queue at the start of a cycle, and writes its status at the end.
     if not running and (queue is None or queue.lines or written_at <= (queue.changed_at or 0)):

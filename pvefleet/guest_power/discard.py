@@ -65,7 +65,7 @@ class DiscardOwed(Procedure[Premise]):
         return Confirmation("discard the hold" if premise and premise.holds else "")
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        starts, held = owed.recorded_starts(facts), owed.held_guests(facts)
+        starts, held = owed.recorded_starts(facts).or_none, owed.held_guests(facts).or_none
         status = suggest(f"{PROGRAM} cluster.status")
         if starts is None or held is None or not guest_inventory(facts).known:
             raise Refused("no node returned the guests with their holds and pending starts", hint=status)
@@ -97,7 +97,7 @@ class DiscardOwed(Procedure[Premise]):
         return sorted(vmid for vmid in vmids if not self.on or nodes.get(vmid) in (*self.on, None))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
-        lines, held = [], owed.held_guests(facts) or {}
+        lines, held = [], owed.held_guests(facts).or_else({})
         if premise.starts:
             lines.append(f"not started, and no longer reported: {format_vmids(premise.starts)}")
         if premise.holds:

@@ -92,7 +92,7 @@ def _through_ha(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Actio
 
 def _disarmed(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
     """Name the guests that HA ignores only while it is disarmed, and whose change it will revert afterwards."""
-    resources = build_ha_model(facts).resources or {}
+    resources = build_ha_model(facts).resources.or_else({})
     states = {guest: settings_of(resources[guest.sid]).state for guest in guests if guest.sid in resources}
     reverted = [
         guest

@@ -194,7 +194,7 @@ class _Judge:
         if checks.managed_state(self._facts, planned) is None:
             fix = (pvefleet_step("Show why", "pvefleet ha.status"),)
             return Obstacle(GUEST_STATE_UNKNOWN, self._cluster, "the HA configuration could not be read", fix)
-        if self._action is Action.START and guest.state is GuestState.STOPPED and held_guests(self._facts) is None:
+        if self._action is Action.START and guest.state is GuestState.STOPPED and not held_guests(self._facts).is_read:
             return Obstacle(GUEST_STATE_UNKNOWN, node, UNREAD_HOLDS)
         return None
 
@@ -310,7 +310,7 @@ class _Judge:
         if verdict.met or (action.powers_off and not planned.ha_state):
             return None
         facts = self._facts.responding_node(node)
-        if facts is None or facts.quorum.value is None or gates.has_quorum(self._facts, node=node).met:
+        if facts is None or not facts.quorum.is_read or gates.has_quorum(self._facts, node=node).met:
             return Obstacle(GUEST_NEEDS_QUORUM, node, verdict.why, GUEST_STATE_UNKNOWN.fix)
         subject, cause = self._cluster, "the cluster has no quorum"
         fix: Fix = ()

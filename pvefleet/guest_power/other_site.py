@@ -51,7 +51,7 @@ def start_findings(facts: ClusterFacts, guests: Sequence[Guest]) -> Iterator[Fin
 
 def _data_time(facts: ClusterFacts, guest: Guest) -> int:
     """Return the time of a held guest's data. An original is outdated once a standby has run the guest."""
-    held = (hold.held_guests(facts) or {})[guest.vmid]
+    held = hold.held_guests(facts).or_else({})[guest.vmid]
     return held.data_time if held.from_backup or other_site.takeover_of(facts, guest) else 0
 
 
@@ -74,7 +74,7 @@ def with_release(start: ActionStep, guest: PowerGuest) -> tuple[ActionStep, ...]
 
 def with_holds(facts: ClusterFacts, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
     """Return the premise that also holds its guests for *site*, and each *stopped* guest that lacks such a hold."""
-    held = hold.held_guests(facts)
+    held = hold.held_guests(facts).or_none
     nodes = [node.name for node in facts.responding_nodes if checks.can_start_guests(facts, node=node.name).met]
     if held is None or not nodes:
         hint = suggest(f"{PROGRAM} -H @{facts.cluster} cluster.status")

@@ -24,6 +24,7 @@ from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.instances import GUEST_INSTANCES
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -137,7 +138,7 @@ class ChangePower(Procedure[Premise]):
             for guest, (obstacle, *_) in assessment.blocked.items()
         )
         uses_ha = any(guest.ha_state for guest in assessment.pending)
-        recorded = owed.recorded_starts(facts) or {}
+        recorded = owed.recorded_starts(facts).or_else({})
         return Premise(
             tuple(assessment.pending),
             blocked,
@@ -243,7 +244,7 @@ class StartGuests(ChangePower):
 
     def _owed(self, facts: ClusterFacts) -> frozenset[int]:
         """Return the selected guests that are held or owed a start. Their data is compared with their configuration."""
-        vmids = frozenset((*(owed.held_guests(facts) or ()), *(owed.owed_starts(facts) or ())))
+        vmids = frozenset((*owed.held_guests(facts).or_else(()), *owed.owed_starts(facts).or_else(())))
         return vmids and vmids.intersection(guest.vmid for guest in self.select(facts).guests)
 
     def select(self, facts: ClusterFacts) -> SelectedGuests:
@@ -381,9 +382,9 @@ def timeout_findings(facts: ClusterFacts, guests: Sequence[Guest], action: Actio
 
 
 def _required_sources(node: NodeFacts, guests: Sequence[Guest], action: Action) -> Iterator[Seen[Any] | None]:
-    yield from (node.guest_processes, node.pmxcfs, node.get(GUEST_INSTANCES))
-    yield node.guests.files if node.guests and any(guest.conf is None for guest in guests) else None
-    yield None if action.powers_off else node.pending_imports
+    yield from (node[GUESTS].processes, node.pmxcfs, node.get(GUEST_INSTANCES))
+    yield node[GUEST_CONFIGS].files if node.has(GUEST_CONFIGS) and any(guest.conf is None for guest in guests) else None
+    yield None if action.powers_off else node[GUESTS].imports
     if not action.powers_off or any(guest.ha_managed for guest in guests):
         yield node.quorum
     if any(guest.type == "qemu" and guest.state is GuestState.RUNNING for guest in guests):

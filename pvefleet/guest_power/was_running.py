@@ -95,7 +95,7 @@ def choose_guests(facts: ClusterFacts, selector: str, on: Sequence[str]) -> Choi
     # Later rows win, so each guest gets the newest record that lists it.
     rows = sorted((at, vmid, name) for name, boot in recent.items() for vmid, at in boot.seen.items())
     sightings = {vmid: recent[name] for _, vmid, name in rows}
-    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.value), default=0.0)
+    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none), default=0.0)
     for guest in select_guests(facts, selector or ALL_GUESTS, on).guests:
         if guest.state is GuestState.RUNNING:
             continue
@@ -167,9 +167,9 @@ class _Boot:
     """A node's current boot, its last record from before it, and its tasks. An unreachable node has only a record."""
 
     def __init__(self, facts: ClusterFacts, node: NodeFacts) -> None:
-        machine = node.machine.value
+        machine = node.machine.or_none
         self._facts, self._node = facts, node
-        self._history = node[TASK_HISTORY].value if node.responded else None
+        self._history = node[TASK_HISTORY].or_none if node.responded else None
         tasks = self._history.tasks if self._history else ()
         self.name = node.name
         self.booted = machine.clock - machine.uptime if machine else float("inf")
@@ -183,10 +183,10 @@ class _Boot:
         """Return why it is unknown what happened after *since*. The plan reports an unreachable node instead."""
         if not self._node.responded:
             return ""
-        unread = [holder.name for holder in self._facts.responding_nodes if holder[BOOT_RECORDS].value is None]
+        unread = [holder.name for holder in self._facts.responding_nodes if not holder[BOOT_RECORDS].is_read]
         if unread and self.record is None:
             return f"the black box on {listed(unread)} could not be read"
-        if self._node.machine.value is None:
+        if not self._node.machine.is_read:
             return "its boot time could not be read"
         if self._history is None:
             return "its task history could not be read"
@@ -220,10 +220,10 @@ class _Boot:
 
 def _record_before_boot(facts: ClusterFacts, node: NodeFacts) -> RunningGuests | None:
     """Return the newest record of *node* from before its current boot, or its last one if it is unreachable."""
-    machine = node.machine.value
+    machine = node.machine.or_none
     records: list[RunningGuests | None] = []
     for holder in facts.responding_nodes:
-        for summary in holder[BOOT_RECORDS].value or ():
+        for summary in holder[BOOT_RECORDS].or_else(()):
             is_foreign = is_in_another_cluster(read_fingerprint(summary.fingerprint), facts.fingerprint)
             if summary.node != node.pve_name or is_foreign:
                 continue

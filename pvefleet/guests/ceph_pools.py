@@ -36,10 +36,10 @@ def full_pool_findings(facts: ClusterFacts, writes: Iterable[tuple[int, str, Ite
 def full_pools_by_storage(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
     """Return the full pools of each RBD storage that has any. A storage with ``monhost`` may be in another cluster."""
     answers = (node.get(FULL_CEPH_POOLS) for node in facts.responding_nodes)
-    full = frozenset[str]().union(*(seen.value for seen in answers if seen and seen.value))
+    full = frozenset[str]().union(*(seen.value for seen in answers if seen and seen.or_none))
     found = {
         storage.id: full & {storage.get("pool") or "rbd", storage.get("data-pool")}
-        for storage in (replication_view(facts).storages or {}).values()
+        for storage in replication_view(facts).storages.or_else({}).values()
         if backend_of(storage) is Backend.RBD and not storage.get("monhost")
     }
     return {storage: pools for storage, pools in found.items() if pools}

@@ -18,6 +18,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.guests import (
     GUEST_CONF_INVALID,
@@ -129,8 +130,8 @@ def _keep_only_instance(stop: Sequence[str]) -> Fix:
 
 def _stop_command(facts: ClusterFacts, vmid: int, name: str) -> tuple[str, ...]:
     """Return a command that stops a guest even if the node lacks its configuration, unlike ``qm`` and ``pct``."""
-    processes = next((node.guest_processes for node in facts.responding_nodes if node.name == name), None)
-    if processes and processes.value and vmid in processes.value.containers:
+    processes = next((node[GUESTS].processes for node in facts.responding_nodes if node.name == name), None)
+    if processes and processes.or_none and vmid in processes.value.containers:
         return "lxc-stop", "-n", str(vmid)
     return "systemctl", "stop", f"{vmid}.scope"
 
@@ -229,7 +230,7 @@ def _former_hostname_findings(facts: ClusterFacts, chosen: Sequence[Guest]) -> I
     if not is_standalone_host(facts):
         return
     host = facts.nodes[0]
-    own = host.members.value.nodename if host.members.value else host.pve_name
+    own = host.members.value.nodename if host.members.or_none else host.pve_name
     by_directory: dict[str, list[int]] = defaultdict(list)
     for guest in chosen:
         if guest.node not in (host.name, own):
@@ -268,7 +269,12 @@ def _numbers(vmids: Sequence[int]) -> str:
 
 
 def _observations(node: NodeFacts) -> Iterator[Seen[Any]]:
-    if node.guests_here is not None:
-        yield node.guests_here
-    if node.guests is not None:
-        yield from (node.guests.files, node.guests.pools, node.guests.ha, node.guests.tasks)
+    if node.has(GUESTS):
+        yield node[GUESTS].listed
+    if node.has(GUEST_CONFIGS):
+        yield from (
+            node[GUEST_CONFIGS].files,
+            node[GUEST_CONFIGS].pools,
+            node[GUEST_CONFIGS].ha,
+            node[GUEST_CONFIGS].tasks,
+        )

@@ -12,7 +12,7 @@ from pvefleet.cluster.ha_placement.node_selection import NodeLoads, balancing_no
 from pvefleet.cluster.ha_placement.possible_moves import moves_when_armed
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import local_disks
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA_RECOVERIES, HaFailover
 from pvefleet.guests import owed
 
@@ -27,12 +27,21 @@ def recovered_guests(facts: ClusterFacts) -> Iterator[tuple[int, str]]:
     names = {node.pve_name: node.name for node in facts.nodes}
     moving = {move.vmid for move in moves_when_armed(ha)}
     for sid, recovery in recoveries.items():
-        resource, home, owner = (ha.resources or {}).get(sid), names.get(recovery.source), names.get(recovery.target)
+        resource, home, owner = (
+            ha.resources.or_else({}).get(sid),
+            names.get(recovery.source),
+            names.get(recovery.target),
+        )
         if resource is None or not home or home == owner or view.node_of(resource.vmid) != owner:
             continue
         vmid, conf = resource.vmid, view.configs.get(resource.vmid)
         # The job of a replicated guest tells its former node, and whether that node has unreplicated data.
-        if conf is None or view.storages is None or view.jobs_of(vmid) or any(local_disks(conf, view.storages)):
+        if (
+            conf is None
+            or not view.storages.is_read
+            or view.jobs_of(vmid)
+            or any(local_disks(conf, view.storages.value))
+        ):
             continue
         is_free = vmid not in moving and _rules_prefer(ha, sid, home)
         if is_free and not owed.may_have_migrated(facts, vmid, owner, since=recovery.at):
@@ -41,14 +50,14 @@ def recovered_guests(facts: ClusterFacts) -> Iterator[tuple[int, str]]:
 
 def _last_recoveries(facts: ClusterFacts) -> Mapping[str, HaFailover]:
     """Return the newest recovery of each resource. Any node may have been the master."""
-    journals = (node_value(facts, node.name, HA_RECOVERIES) or () for node in facts.responding_nodes)
+    journals = (node[HA_RECOVERIES].or_else(()) for node in facts.responding_nodes)
     recoveries = sorted((recovery for journal in journals for recovery in journal), key=lambda recovery: recovery.at)
     return {recovery.sid: recovery for recovery in recoveries}
 
 
 def _rules_prefer(ha: HaModel, sid: str, node: str) -> bool:
     """Check that HA may use *node*, and that its rules rank no other node higher for the resource."""
-    load = NodeLoads(ha.available_nodes or frozenset())
+    load = NodeLoads(ha.available_nodes.or_else(frozenset()))
     for other, service in ha.services.items():
         if service.node in load.online:
             load.place(other, service.node)

@@ -20,7 +20,8 @@ from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.configs import ConfigFile
+from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.guests.outside_nodes import merge_standalone_nodes, with_outside_nodes
 
@@ -89,7 +90,7 @@ def _standalone_inventory(facts: ClusterFacts, node: NodeFacts, standing: Standi
 
 
 def _vmids_with_process(node: NodeFacts) -> frozenset[int]:
-    found = node.guest_processes.value if node.guest_processes else None
+    found = node[GUESTS].processes.or_none
     return found.with_process if found else frozenset()
 
 
@@ -131,11 +132,11 @@ class RunningTasks:
 
 def running_tasks(node: NodeFacts) -> Sequence[tuple[str, str]] | None:
     """Return the type and ID of a node's running tasks, from GUEST_CONFIGS or else MACHINE_STATES; None if unknown."""
-    if node.guests is not None:
-        tasks = node.guests.tasks.value
+    if node.has(GUEST_CONFIGS):
+        tasks = node[GUEST_CONFIGS].tasks.or_none
         return None if tasks is None else [(task.upid.type, task.upid.id) for task in tasks]
     seen = node.get(MACHINE_STATES)
-    return seen.value.running_tasks if seen and seen.value else None
+    return seen.value.running_tasks if seen and seen.or_none else None
 
 
 class _Resolver:
@@ -150,31 +151,27 @@ class _Resolver:
         self._lists = {
             node.name: {guest.vmid: (guest.node, guest.type) for guest in node.guests_owned.value.guests}
             for node in self._nodes
-            if node.guests_owned.value
+            if node.guests_owned.or_none
         }
         self._copies: dict[int, list[_ConfigCopy]] = {}
         self._everything = False
         self._looked: set[str] = set()
         for node in self._nodes:
-            if node.guests and (files := node.guests.files.value) is not None:
+            if (files := node[GUEST_CONFIGS].files.or_none) is not None:
                 self._looked.add(node.pve_name)
                 self._everything |= files.everything
                 for file in files.files:
                     copy = _ConfigCopy(node.name, node.pve_name == file.node, file)
                     self._copies.setdefault(file.vmid, []).append(copy)
-        self._states = {node.name: _listed(node) for node in self._nodes if node.guests_here and node.guests_here.value}
+        self._states = {node.name: _listed(node) for node in self._nodes if node[GUESTS].listed.or_none}
         self._processes = {
-            node.name: node.guest_processes.value
-            for node in self._nodes
-            if node.guest_processes and node.guest_processes.value
+            node.name: node[GUESTS].processes.value for node in self._nodes if node[GUESTS].processes.or_none
         }
-        self._tasks = RunningTasks({node.name: running_tasks(node) for node in self._nodes if node.guests})
-        guest_facts = [node.guests for node in self._nodes if node.guests]
-        self._pools = next(
-            (node_guests.pools.value for node_guests in guest_facts if node_guests.pools.value is not None), None
-        )
+        self._tasks = RunningTasks({node.name: running_tasks(node) for node in self._nodes if node.has(GUEST_CONFIGS)})
+        guest_facts = [node[GUEST_CONFIGS] for node in self._nodes if node.has(GUEST_CONFIGS)]
+        self._pools = next((node_guests.pools.value for node_guests in guest_facts if node_guests.pools.is_read), None)
         self._pool_of = {vmid: pool.name for pool in reversed(self._pools or ()) for vmid in pool.vmids}
-        managed = next((node_guests.ha.value for node_guests in guest_facts if node_guests.ha.value is not None), None)
+        managed = next((node_guests.ha.value for node_guests in guest_facts if node_guests.ha.is_read), None)
         self._ha = None if managed is None else {resource.vmid for resource in managed}
 
     def inventory(self) -> GuestInventory:
@@ -309,7 +306,7 @@ class _Resolver:
 
 def _listed(node: NodeFacts) -> dict[int, tuple[str, str, str]]:
     """Return the type, state and name of each guest whose configuration is on the node."""
-    here = node.guests_here.value if node.guests_here else None
+    here = node[GUESTS].listed.or_none
     if here is None:
         return {}
     rows = {vm.vmid: ("qemu", vm.status, vm.name) for vm in here.vms}

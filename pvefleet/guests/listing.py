@@ -18,6 +18,7 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.observation import observations_in
 from pvefleet.guests.findings import (
@@ -107,7 +108,7 @@ def unread_guest_list(facts: ClusterFacts, error: type[Refused] = Refused) -> Re
     sources = (
         (node, seen)
         for node in facts.responding_nodes
-        for seen in (node.guests and node.guests.files, node.guests_owned)
+        for seen in (node.has(GUEST_CONFIGS) and node[GUEST_CONFIGS].files, node.guests_owned)
     )
     causes = (
         f"{seen.source} on {node.name}: {seen.problem.message}" for node, seen in sources if seen and seen.problem

@@ -87,7 +87,7 @@ def old_volumes(facts: ClusterFacts, vmid: int, node: str) -> OldVolumes:
         return OldVolumes(vmid, node)
     facts = with_advice_facts(facts)
     view = replication_view(facts)
-    if view.storages is None:
+    if not view.storages.is_read:
         return OldVolumes(vmid, node, unknown=recorded)
     to_salvage, kept, unknown = list[str](), list[str](), list[str]()
     for volume, storage in _candidates(view, vmid, node, recorded):
@@ -109,7 +109,7 @@ def _candidates(
         return
     users = [conf for other, conf in view.configs.items() if view.node_of(other) == node]
     for volume in recorded:
-        storage = (view.storages or {}).get(volume.partition(":")[0])
+        storage = view.storages.or_else({}).get(volume.partition(":")[0])
         if storage is None or not is_local(storage):
             continue
         if any(refers_to(user, f"{storage.id}:{volume_name(volume)}") for user in users):

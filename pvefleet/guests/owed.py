@@ -42,50 +42,61 @@ _MIGRATION_TASKS = ("qmigrate", "vzmigrate")
 _T = TypeVar("_T")
 
 
-def owed_guests(facts: ClusterFacts) -> Mapping[int, HeldGuest | OwedStart] | None:
-    """Return what each guest is owed, or None if that is unknown. A held guest's start waits for the release."""
+def owed_guests(facts: ClusterFacts) -> Seen[Mapping[int, HeldGuest | OwedStart]]:
+    """Return what each guest is owed. A held guest's start waits for the release."""
     starts, holds = owed_starts(facts), held_guests(facts)
-    return None if starts is None or holds is None else {**starts, **holds}
+    owed: Mapping[int, HeldGuest | OwedStart] | None = None
+    if starts.is_read and holds.is_read:
+        owed = {**starts.value, **holds.value}
+    return Seen.derived("the records of held guests and owed starts", owed)
 
 
 @cached_per_facts
-def held_guests(facts: ClusterFacts) -> Mapping[int, HeldGuest] | None:
-    """Return the held guests by VMID, or None if they are unknown."""
-    if not (recorded := _record(facts, HELD_GUESTS)):
+def held_guests(facts: ClusterFacts) -> Seen[Mapping[int, HeldGuest]]:
+    """Return the held guests by VMID."""
+    recorded = _record(facts, HELD_GUESTS)
+    if not recorded.or_none:
         return recorded
     ended = ended_holds(facts)
-    return {vmid: hold for vmid, hold in recorded.items() if vmid not in ended}
+    return recorded.with_value({vmid: hold for vmid, hold in recorded.value.items() if vmid not in ended})
 
 
 @cached_per_facts
 def ended_holds(facts: ClusterFacts) -> Mapping[int, HeldGuest]:
     """Return the recorded holds whose guest is gone. The guest of an unfinished restore is still expected."""
-    holds = _record(facts, HELD_GUESTS) or {}
+    holds = _record(facts, HELD_GUESTS).or_else({})
     return {vmid: hold for vmid, hold in holds.items() if hold.by != REPLACING_HOLDER and _is_gone(facts, hold)}
 
 
-def recorded_starts(facts: ClusterFacts) -> Mapping[int, OwedStart] | None:
-    """Return the record of starts, including the starts that are no longer owed; None if it is unknown."""
+def recorded_starts(facts: ClusterFacts) -> Seen[Mapping[int, OwedStart]]:
+    """Return the record of starts, including the starts that are no longer owed."""
     record = _record(facts, OWED_STARTS)
-    return None if record is None else {vmid: start for vmid, start in record.items() if start.is_start}
+    if not record.is_read:
+        return record
+    return record.with_value({vmid: start for vmid, start in record.value.items() if start.is_start})
 
 
 @cached_per_facts
-def owed_starts(facts: ClusterFacts) -> Mapping[int, OwedStart] | None:
-    """Return the guests that should be running and are not known to have run since, or None if they are unknown."""
-    if not (recorded := recorded_starts(facts)):
+def owed_starts(facts: ClusterFacts) -> Seen[Mapping[int, OwedStart]]:
+    """Return the guests that should be running and are not known to have run since."""
+    recorded = recorded_starts(facts)
+    if not recorded.or_none:
         return recorded
-    return {
-        vmid: start
-        for vmid, start in recorded.items()
-        if not (_is_gone(facts, start) or _has_run(facts, start) or _stays_off(facts, start) or _is_past(facts, start))
-    }
+    return recorded.with_value(
+        {
+            vmid: start
+            for vmid, start in recorded.value.items()
+            if not (
+                _is_gone(facts, start) or _has_run(facts, start) or _stays_off(facts, start) or _is_past(facts, start)
+            )
+        }
+    )
 
 
 @cached_per_facts
 def owed_failbacks(facts: ClusterFacts) -> Mapping[int, str]:
     """Return the former node of each guest that a failover or a restore has moved. A migration ends the failback."""
-    moved = [entry for entry in (_record(facts, OWED_STARTS) or {}).values() if entry.home != entry.target]
+    moved = [entry for entry in _record(facts, OWED_STARTS).or_else({}).values() if entry.home != entry.target]
     if not moved:
         return {}
     names = {node.pve_name: node.name for node in facts.nodes}
@@ -101,7 +112,7 @@ def owed_failbacks(facts: ClusterFacts) -> Mapping[int, str]:
 
 def was_restored_from(facts: ClusterFacts, vmid: int, node: str) -> bool:
     """Check that the guest was restored elsewhere while its *node* was down, even if it has migrated since."""
-    entry = (_record(facts, OWED_STARTS) or {}).get(vmid)
+    entry = _record(facts, OWED_STARTS).or_else({}).get(vmid)
     if entry is None or not entry.is_restored:
         return False
     is_home = any((other.name, other.pve_name) == (node, entry.home) for other in facts.nodes)
@@ -110,7 +121,7 @@ def was_restored_from(facts: ClusterFacts, vmid: int, node: str) -> bool:
 
 def left_volumes(facts: ClusterFacts, vmid: int, node: str) -> tuple[str, ...]:
     """Return the IDs of the local volumes that such a guest had on *node*."""
-    return (_record(facts, OWED_STARTS) or {})[vmid].volumes if was_restored_from(facts, vmid, node) else ()
+    return _record(facts, OWED_STARTS).or_else({})[vmid].volumes if was_restored_from(facts, vmid, node) else ()
 
 
 def may_have_migrated(facts: ClusterFacts, vmid: int, node: str, *, since: float) -> bool:
@@ -150,14 +161,13 @@ def stopped_after_start(facts: ClusterFacts, since: Mapping[str, float]) -> froz
     return frozenset(int(vmid) for vmid in stopped if vmid.isdecimal())
 
 
-def _record(facts: ClusterFacts, section: ParsedSection[Seen[_T]]) -> _T | None:
+def _record(facts: ClusterFacts, section: ParsedSection[Seen[_T]]) -> Seen[_T]:
     """Return a record in /etc/pve. Without quorum, any member's copy is used."""
     # A host that is not a member yet has an empty record of its own.
-    members = [node for node in facts.responding_nodes if node.conf_cluster_file.value]
-    for node in quorate_nodes(facts) or members or facts.responding_nodes:
-        if (seen := node.get(section)) and seen.value is not None:
-            return seen.value
-    return None
+    members = [node for node in facts.responding_nodes if node.conf_cluster_file.or_none]
+    copies = [node[section] for node in quorate_nodes(facts) or members or facts.responding_nodes]
+    unread: Seen[_T] = copies[0] if copies else Seen.derived("/etc/pve", None)
+    return next((copy for copy in copies if copy.is_read), unread)
 
 
 def _is_gone(facts: ClusterFacts, record: HeldGuest | OwedStart) -> bool:
@@ -207,6 +217,6 @@ def _last_known_runs(facts: ClusterFacts) -> Mapping[str, int]:
 def _task_histories(facts: ClusterFacts) -> Iterator[tuple[str, Machine, TaskHistory]]:
     """Yield the name, the clock and the tasks of each node for which they were read."""
     for node in with_advice_facts(facts).responding_nodes:
-        machine, seen = node.machine.value, node.get(TASK_HISTORY)
-        if machine and seen and seen.value:
+        machine, seen = node.machine.or_none, node.get(TASK_HISTORY)
+        if machine and seen and seen.or_none:
             yield node.name, machine, seen.value

@@ -37,7 +37,7 @@ def owed_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _start_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    starts = [start for start in (owed.owed_guests(facts) or {}).values() if isinstance(start, OwedStart)]
+    starts = [start for start in owed.owed_guests(facts).or_else({}).values() if isinstance(start, OwedStart)]
     # After another shutdown, cluster.start also starts these guests.
     if not starts or any(pending_start_findings(facts)):
         return

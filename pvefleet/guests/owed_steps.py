@@ -10,7 +10,7 @@ from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, OnResume
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.owed_starts import OWED_STARTS, RECORD
 from pvefleet.guests.owed_program import LOCKS
 from pvefleet.guests.steps.gates import format_vmids
@@ -93,7 +93,7 @@ def _step(
 
 
 def _are_recorded(facts: ClusterFacts, *, node: str, vmids: Sequence[int], event: str) -> Verdict:
-    starts = node_value(facts, node, OWED_STARTS)
+    starts = facts.node(node)[OWED_STARTS].or_none
     if starts is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid not in starts or starts[vmid].event != event]
@@ -101,7 +101,7 @@ def _are_recorded(facts: ClusterFacts, *, node: str, vmids: Sequence[int], event
 
 
 def _is_restore_recorded(facts: ClusterFacts, *, node: str, vmid: int, home: str, event: str) -> Verdict:
-    starts = node_value(facts, node, OWED_STARTS)
+    starts = facts.node(node)[OWED_STARTS].or_none
     if starts is None:
         return _UNREAD
     entry = starts.get(vmid)
@@ -110,7 +110,7 @@ def _is_restore_recorded(facts: ClusterFacts, *, node: str, vmid: int, home: str
 
 
 def _are_forgotten(facts: ClusterFacts, *, node: str, vmids: Sequence[int], with_failback: bool = False) -> Verdict:
-    starts = node_value(facts, node, OWED_STARTS)
+    starts = facts.node(node)[OWED_STARTS].or_none
     if starts is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid in starts and (with_failback or starts[vmid].is_start)]

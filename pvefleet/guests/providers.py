@@ -12,7 +12,7 @@ from pvefleet.cluster.quorum.votes import has_configured_quorum
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import disk_volumes
 from pvefleet.cluster.report import GuestState
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -81,9 +81,9 @@ def current_providers(facts: ClusterFacts) -> Providers:
 def find_providers(facts: ClusterFacts, guests: Iterable[Guest]) -> Providers:
     """Return the providers among the nodes and *guests*."""
     candidates = ((Provider(guest.node, guest.vmid), guest.conf) for guest in guests if guest.conf)
-    tables = (node_value(facts, node.name, NEIGHBORS) or {} for node in facts.responding_nodes)
+    tables = (node[NEIGHBORS].or_else({}) for node in facts.responding_nodes)
     hosts = HostIndex(_node_hosts(facts), candidates, {entry for table in tables for entry in table.items()})
-    storages = replication_view(facts).storages or {}
+    storages = replication_view(facts).storages.or_else({})
     record = newest_corosync_conf(facts)
     device = record.conf.qdevice if record else None
     return Providers(
@@ -104,9 +104,9 @@ def _node_hosts(facts: ClusterFacts) -> dict[str, set[str]]:
     hosts = {peer.name: {peer.name, *(address for _, address in peer.addresses)} for peer in membership(facts).peers}
     aliases = {node.pve_name: node.name for node in facts.nodes}
     for node in facts.nodes:
-        networks = node_value(facts, node.name, TRANSFER_NETWORKS)
+        networks = node[TRANSFER_NETWORKS].or_none
         hosts.setdefault(node.name, set()).update((node.pve_name, *(networks.addresses if networks else ())))
-    members = next((node.members.value for node in facts.responding_nodes if node.members.value), None)
+    members = next((node.members.value for node in facts.responding_nodes if node.members.or_none), None)
     for member in members.nodes if members else ():
         if member.ip:
             hosts.setdefault(aliases.get(member.name, member.name), set()).add(member.ip)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from pvefleet.cluster.report import GuestState
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import BUSY, MACHINE_STATES, RUNNING, MachineState
 
 
 def machine_state(facts: ClusterFacts, node: str, vmid: int) -> MachineState | None:
     """Return QEMU's state of a VM on *node*; None if the VM has no process there or MACHINE_STATES was not read."""
-    states = node_value(facts, node, MACHINE_STATES)
+    states = facts.node(node)[MACHINE_STATES].or_none
     return states.vms.get(vmid) if states else None
 
 

@@ -15,7 +15,9 @@ from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, selector_for
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import (
     BUSY,
     FROZEN,
@@ -27,6 +29,7 @@ from pvefleet.facts.guests.machine_states import (
     MachineStates,
 )
 from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.guests import (
     HA_GUEST_NOT_RUNNING,
     ONBOOT_START_FAILED,
@@ -60,8 +63,8 @@ def real_state_findings(facts: ClusterFacts, only: Collection[tuple[str, int]] |
     """Yield the findings about all guests, or *only* about these, each given as its node and its VMID."""
     for node in facts.responding_nodes:
         seen = node.get(MACHINE_STATES)
-        processes = node.guest_processes.value if node.guest_processes else None
-        if seen is None or seen.value is None:
+        processes = node[GUESTS].processes.or_none
+        if seen is None or not seen.is_read:
             continue
         # The PID in a stale PID file may belong to another process by now.
         vms = {
@@ -112,7 +115,7 @@ def _failed_start_finding(facts: ClusterFacts, node: str, start: FailedStart) ->
 
 def _failed_start_times(facts: ClusterFacts, node: str, vmid: int) -> list[float]:
     """Return when each start of the guest has failed since its last successful start."""
-    recent, times = node_value(facts, node, GUEST_TASKS), list[float]()
+    recent, times = facts.node(node)[GUEST_TASKS].or_none, list[float]()
     for task in recent.tasks if recent else ():
         if task.vmid == vmid and task.ended_at and task.type in ("qmstart", "vzstart"):
             times = [*times, task.ended_at] if task.errors else []
@@ -126,12 +129,12 @@ def missed_onboot_findings(facts: ClusterFacts, explained: Collection[int] = ())
     """
     for node in facts.responding_nodes:
         seen, resources = node.get(MACHINE_STATES), ha_resources(node)
-        states, processes = seen.value if seen else None, node.guest_processes
-        if not (states and states.missed_guests and processes and processes.value) or resources is None:
+        states, processes = seen.or_none if seen else None, node[GUESTS].processes
+        if not (states and states.missed_guests and processes and processes.or_none) or resources is None:
             continue
         if is_start_pending(facts) or not is_pmxcfs_writable(facts, node=node.name).met:
             continue
-        exempt = {*explained, *(held_guests(facts) or ()), *_running_guests(facts)}
+        exempt = {*explained, *held_guests(facts).or_else(()), *_running_guests(facts)}
         exempt.update(resource.vmid for resource in resources)
         exempt.update(start.vmid for start in states.failed_starts)
         if vmids := [vmid for vmid in states.missed_guests if vmid not in exempt]:
@@ -145,12 +148,12 @@ def missed_onboot_findings(facts: ClusterFacts, explained: Collection[int] = ())
 
 def ha_resources(node: NodeFacts) -> Sequence[HaResource] | None:
     """Return the HA resources according to a node, from HA or else GUEST_CONFIGS; None if they are unknown."""
-    ha_files = node.ha.files.value if node.ha else None
-    return ha_files.resources.value if ha_files else node.guests.ha.value if node.guests else None
+    ha_files = node[HA].files.or_none
+    return ha_files.resources.or_none if ha_files else node[GUEST_CONFIGS].ha.or_none
 
 
 def _running_guests(facts: ClusterFacts) -> set[int]:
-    processes = (node.guest_processes.value for node in facts.responding_nodes if node.guest_processes)
+    processes = (node[GUESTS].processes.or_none for node in facts.responding_nodes if node.has(GUESTS))
     return {vmid for found in processes if found for vmid in found.running}
 
 
@@ -162,10 +165,10 @@ def stopped_ha_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     ha = build_ha_model(facts)
     if not (ha.quorate and ha.has_active_master and ha.manager) or ha.manager.disarm:
         return
-    read = {node.name for node in facts.responding_nodes if node.guest_processes and node.guest_processes.value}
+    read = {node.name for node in facts.responding_nodes if node[GUESTS].processes.or_none}
     running = _running_guests(facts)
     working = {lrm.name for lrm in ha.lrms if lrm.quorate and lrm.is_fresh and lrm.name in read}
-    for sid, resource in (ha.resources or {}).items():
+    for sid, resource in ha.resources.or_else({}).items():
         service, owner = ha.services.get(sid), ha.owner(resource.vmid)
         if not (service and owner) or owner[0] != service.node or service.node not in working:
             continue
@@ -227,7 +230,7 @@ def _unanswered_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator
 
 def _failed_onboot_starts(node: NodeFacts, states: MachineStates) -> list[FailedStart]:
     """Return the failed starts that nothing is going to retry: neither a waiting startall nor HA."""
-    processes = node.guest_processes.value if node.guest_processes else None
+    processes = node[GUESTS].processes.or_none
     resources = ha_resources(node)
     if processes is None or resources is None or states.startall_waiting:
         return []

@@ -93,7 +93,7 @@ def rescued_guests(facts: ClusterFacts) -> Mapping[int, RescuedGuest]:
     optional = {vmid: home for vmid, home in ha_recoveries.recovered_guests(facts) if vmid not in homes}
     if homes := homes | optional:
         # These guests need a restore or a recovery from a replica, and have findings of their own.
-        excluded = {*(owed.held_guests(facts) or ()), *guests_without_disks(facts)}
+        excluded = {*owed.held_guests(facts).or_else(()), *guests_without_disks(facts)}
         homes = {vmid: home for vmid, home in homes.items() if vmid not in excluded}
     found = {}
     for vmid, home in homes.items():
@@ -116,7 +116,7 @@ def _guests_on_dead_nodes(facts: ClusterFacts, view: ReplicationView) -> Iterato
     confirmed = {proof.node for proof in facts.proofs if proof.suffices}
     for node in _dead_nodes(facts):
         stage = Stage.OFF if node in confirmed else Stage.DOWN
-        for vmid in view.guests or ():
+        for vmid in view.guests.or_else(()):
             if view.node_of(vmid) == node and vmid not in _ha_guests(facts):
                 yield RescuedGuest(vmid, node, node, stage)
 
@@ -180,14 +180,14 @@ def _volumes_on(facts: ClusterFacts, node: str) -> Mapping[int, Mapping[str, fro
 
 def _has_booted_since(facts: ClusterFacts, node: str, snapshots: Collection[str]) -> bool:
     machine, newest = (
-        facts.node(node).machine.value,
+        facts.node(node).machine.or_none,
         max((replication_time_of(name) or 0 for name in snapshots), default=0),
     )
     return machine is not None and 0 < newest < machine.clock - machine.uptime
 
 
 def _stage_after_move(facts: ClusterFacts, vmid: int, home: str, *, is_recorded: bool) -> Stage:
-    if vmid in (owed.owed_starts(facts) or ()):
+    if vmid in owed.owed_starts(facts).or_else(()):
         return Stage.MOVED
     if _is_member(facts, home):
         has_old_data = (vmid, home) in _unsalvaged(facts) or old_volumes.old_volumes(facts, vmid, home).needs_salvage
@@ -202,7 +202,7 @@ def _stage_after_move(facts: ClusterFacts, vmid: int, home: str, *, is_recorded:
 
 @cached_per_facts
 def _ha_guests(facts: ClusterFacts) -> frozenset[int]:
-    resources = (build_ha_model(facts).resources or {}).values()
+    resources = build_ha_model(facts).resources.or_else({}).values()
     return frozenset(resource.vmid for resource in resources if resource.state != "ignored")
 
 
@@ -287,7 +287,7 @@ def owed_a_start(facts: ClusterFacts, node: str, vmids: Iterable[int]) -> tuple[
 
     Return None if the record of owed starts is unreadable, so that a failover does not wait for it.
     """
-    if owed.recorded_starts(facts) is None:
+    if not owed.recorded_starts(facts).is_read:
         return None
-    guests, held = guests_by_vmid(facts), owed.held_guests(facts) or {}
+    guests, held = guests_by_vmid(facts), owed.held_guests(facts).or_else({})
     return tuple(vmid for vmid in vmids if vmid not in held and _may_have_been_running(facts, guests[vmid], node))

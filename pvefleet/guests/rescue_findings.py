@@ -35,7 +35,7 @@ def failback_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield FAILBACK_PENDING.finding(home, message, [places, *old_data], fix=_way_back(guests), affected=vmids)
     for home in dict.fromkeys(guest.home for guest in moved_guests(facts) if guest.is_optional):
         vmids = [guest.vmid for guest in moved_guests(facts, home) if guest.is_optional]
-        machine = facts.node(home).machine.value
+        machine = facts.node(home).machine.or_none
         if machine and machine.uptime < RECENT_BOOT_SECONDS:
             message = f"HA has recovered {format_vmids(vmids)} from {home}, which is back"
             yield RECOVERED_BY_HA.finding(home, message, affected=vmids)

@@ -13,6 +13,7 @@ from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import first_volume, is_volume, split_properties
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import FREE_SPACE_UNKNOWN, STORAGE_NEARLY_FULL
 from pvefleet.guests.inventory import Guest
@@ -47,7 +48,7 @@ def ram_state_volumes(conf: GuestConf) -> frozenset[str]:
 
 def shared_storages(facts: ClusterFacts, guest: Guest) -> tuple[str, ...]:
     """Return the shared storages that hold a guest's disks. *facts* must hold REPLICATION."""
-    known = replication_view(facts).storages or {}
+    known = replication_view(facts).storages.or_else({})
     used = storages_of(guest.conf) if guest.conf else frozenset[str]()
     return tuple(sorted(name for name in used if name in known and is_shared(known[name])))
 
@@ -116,7 +117,7 @@ def _risks(
     for node in facts.responding_nodes:
         if node.name not in used or not cluster_health.is_pmxcfs_writable(facts, node=node.name).met:
             continue
-        read = node.room.storages.value if node.room else None
+        read = node[ROOM].storages.or_none
         rows = {storage.name: storage for storage in read or ()}
         for name in sorted(used[node.name]):
             row, more = rows.get(name), new_bytes.get((node.name, name), 0)
@@ -135,7 +136,7 @@ def _risks(
 
 def _allocated_bytes(facts: ClusterFacts, guests: Iterable[Guest], memory: RamStates) -> Mapping[tuple[str, str], int]:
     """Return the bytes that the snapshots allocate, by node and storage. A shared storage sums up all nodes."""
-    known = replication_view(facts).storages or {}
+    known = replication_view(facts).storages.or_else({})
     sums: dict[tuple[str, str], int] = {}
     for guest in guests:
         for name, size in (*([memory[guest.vmid]] if guest.vmid in memory else ()), *_thick_disks(guest, known)):

@@ -17,7 +17,7 @@ from pvefleet.storage.types import is_sharing_unknown
 
 def unknown_sharing_findings(view: ReplicationView, vmids: Iterable[int], kind: Kind) -> Iterator[Finding]:
     """Yield a finding of this *kind* for each storage of unknown sharing that has a disk of the guests *vmids*."""
-    unknown = sorted(name for name, storage in (view.storages or {}).items() if is_sharing_unknown(storage))
+    unknown = sorted(name for name, storage in view.storages.or_else({}).items() if is_sharing_unknown(storage))
     configs = {vmid: view.configs[vmid] for vmid in vmids if vmid in view.configs} if unknown else {}
     used = {vmid: {volume.partition(":")[0] for volume in disk_volumes(conf)} for vmid, conf in configs.items()}
     for name in unknown:

@@ -24,6 +24,7 @@ from pvefleet.engine.targets import Target
 from pvefleet.evidence.checks import UNREACHABLE_BMC_CAUTION, needs_only_statement, needs_statement_for_bmc
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
@@ -218,7 +219,7 @@ def _confirmed_down(facts: ClusterFacts) -> tuple[str, ...]:
 
 
 def _nodes_with_unknown_tasks(facts: ClusterFacts, owner: str) -> list[str]:
-    read = {node.name for node in facts.nodes if node.marks and node.marks.tasks.value is not None}
+    read = {node.name for node in facts.nodes if node[GUEST_MARKS].tasks.is_read}
     known = read | (set(_confirmed_down(facts)) - {owner})
     return [name for name in possible_task_nodes(facts, owner) if name not in known]
 

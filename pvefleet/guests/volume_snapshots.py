@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.storage.volumes import StorageVolumes
+from pvefleet.facts.storage.volumes import VOLUMES, StorageVolumes
 from pvefleet.guests.volume_users import disk_name
 from pvefleet.storage.naming import Place, base_name, snapshot_pattern, snapshot_places
 from pvefleet.storage.types import Backend, type_named
@@ -42,7 +42,7 @@ class DiskSnapshot:
 def storage_listings(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
     """Return the listings of a node's storages, or none if they were not read."""
     member = facts.responding_node(node)
-    return (member.volumes.value if member and member.volumes else None) or ()
+    return (member[VOLUMES].or_none if member else None) or ()
 
 
 def listed_places(listing: StorageVolumes) -> frozenset[Place]:

@@ -24,6 +24,7 @@ from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, r
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, size
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, HARDWARE_WATCHDOG_UNUSED, NODE_WOULD_RUN_OUT_OF_MEMORY
 from pvefleet.findings.kind import PlaceholderValue
 from pvefleet.guests.inventory import guest_inventory
@@ -90,13 +91,15 @@ def best_practice_findings(
         yield from _mapping_findings(facts, protected)
         yield from _other_requirement_findings(facts, protected)
         for node in facts.responding_nodes:
-            if node.room:
-                yield from unread_source_findings(node, (node.room.machinery, node.room.storages, node.room.mappings))
+            if node.has(ROOM):
+                yield from unread_source_findings(
+                    node, (node[ROOM].machinery, node[ROOM].storages, node[ROOM].mappings)
+                )
 
 
 def _started_resources(facts: ClusterFacts, ha: HaModel) -> Iterator[_StartedResource]:
-    storages = replication_view(facts).storages
-    if not ha.resources or storages is None:
+    storages = replication_view(facts).storages.or_none
+    if not ha.resources.or_none or storages is None:
         return
     nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
     allowed = allowed_nodes_by_sid(ha)
@@ -106,7 +109,7 @@ def _started_resources(facts: ClusterFacts, ha: HaModel) -> Iterator[_StartedRes
             replica_nodes[job.guest].add(job.target)
     for guest in guest_inventory(facts).guests:
         sid = sid_of(guest)
-        resource = ha.resources.get(sid)
+        resource = ha.resources.value.get(sid)
         if resource is None or resource.state not in _STARTED_STATES or guest.conf is None or guest.outside:
             continue
         requirements = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
@@ -123,13 +126,11 @@ def _memory_findings(
     """
     all_online = all(lrm.member and ha.node_states.get(lrm.name, "online") == "online" for lrm in ha.lrms)
     free = {
-        node.name: node.room.machinery.value.free
-        for node in facts.responding_nodes
-        if node.room and node.room.machinery.value
+        node.name: node[ROOM].machinery.value.free for node in facts.responding_nodes if node[ROOM].machinery.or_none
     }
     if not all_online or not free or (ha.manager and ha.manager.disarm):
         return
-    nodes, quorum = ha.available_nodes or frozenset(), quorum_row(facts, members)
+    nodes, quorum = ha.available_nodes.or_else(frozenset()), quorum_row(facts, members)
     votes = {peer.name: peer.votes for peer in members.peers}
     failing: dict[str, list[str]] = defaultdict(list)
     peak: Counter[str] = Counter()
@@ -203,7 +204,7 @@ def _fix_for_pinned_guest(
             ),
         )
         return fix, {"name": f"home-{vmid}", "guest": vmid, "node": node}
-    storages, working = replication_view(facts).storages or {}, _active_storages(facts)
+    storages, working = replication_view(facts).storages.or_else({}), _active_storages(facts)
     disks = list(local_disks(conf, storages)) if conf else []
     if not resource.needs.node_bound:
         used = {disk.name.partition(":")[0] for disk in disks}
@@ -240,16 +241,16 @@ def _fix_for_pinned_guest(
 def _active_storages(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
     """Return the active storages of each node that reported its storage status."""
     return {
-        node.name: frozenset(storage.name for storage in node.room.storages.value if storage.status == "active")
+        node.name: frozenset(storage.name for storage in node[ROOM].storages.value if storage.status == "active")
         for node in facts.responding_nodes
-        if node.room and node.room.storages.value is not None
+        if node[ROOM].storages.is_read
     }
 
 
 def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each storage that is not enabled or not active on a node where HA may start its guests."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    configured, working = replication_view(facts).storages or {}, _active_storages(facts)
+    configured, working = replication_view(facts).storages.or_else({}), _active_storages(facts)
     for name, users in _group_by_use(protected, lambda resource: resource.needs.storages):
         storage = configured.get(name)
         if storage is None or storage.disabled:
@@ -295,9 +296,7 @@ def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]
 def _mapping_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each resource mapping that has no device on a node where HA may start its guests."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    mappings = next(
-        (node.room.mappings.value for node in facts.responding_nodes if node.room and node.room.mappings.value), ()
-    )
+    mappings = next((node[ROOM].mappings.value for node in facts.responding_nodes if node[ROOM].mappings.or_none), ())
     mapped_nodes = {mapping.name: frozenset(aliases.get(node, node) for node in mapping.nodes) for mapping in mappings}
     for name, users in _group_by_use(protected, lambda resource: [device.name for device in resource.needs.mapped]):
         available_on = mapped_nodes.get(name)
@@ -324,9 +323,7 @@ def _mapping_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]
 def _other_requirement_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield the nodes that lack a bridge, a file, a CPU feature or the QEMU version for a guest that HA may start."""
     nodes = {
-        node.name: target_node(facts, node.name)
-        for node in facts.responding_nodes
-        if node.room and node.room.machinery.value
+        node.name: target_node(facts, node.name) for node in facts.responding_nodes if node[ROOM].machinery.or_none
     }
     doubts: dict[int, list[Doubt]] = defaultdict(list)
     unfit: dict[str, dict[str, str]] = defaultdict(dict)

@@ -27,7 +27,7 @@ def blocking_resources(view: HaModel) -> dict[str, str]:
         return {}
     return {
         sid: owner[0]
-        for sid, resource in sorted((view.resources or {}).items())
+        for sid, resource in sorted(view.resources.or_else({}).items())
         if (service := view.services.get(sid)) and resource.state != "ignored"
         if (owner := view.owner(resource.vmid)) and owner[0] != service.node
     }
@@ -35,7 +35,7 @@ def blocking_resources(view: HaModel) -> dict[str, str]:
 
 def unblocking_steps(view: HaModel, blocking: Mapping[str, str]) -> Iterator[NextStep]:
     """Yield the steps that make the CRM forget the resources' nodes. The resources keep their settings and rules."""
-    node, resources = view.source_node, view.resources or {}
+    node, resources = view.source_node, view.resources.or_else({})
     yield remark("The CRM cannot recover a guest that has left the fenced node, and does no other work meanwhile")
     for fenced in sorted({view.services[sid].node for sid in blocking}):
         yield pvefleet_step(f"Confirm that {fenced} is down or has rebooted", f"pvefleet node.evidence {fenced}")

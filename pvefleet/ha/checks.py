@@ -15,6 +15,7 @@ from pvefleet.cluster.quorum.state import corosync_findings, quorum_findings, qu
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.blocked_recovery import blocking_resources
 from pvefleet.ha.migration_loops import migration_loop_findings
 from pvefleet.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary
@@ -75,7 +76,9 @@ def ha_groups_report(facts: ClusterFacts) -> HaGroupsReport:
     return HaGroupsReport(
         **common_fields(facts, findings),
         seen_by=view.source_node,
-        migrated=None if view.groups is None or supports_rules is None else supports_rules and not view.groups,
+        migrated=None
+        if not view.groups.is_read or supports_rules is None
+        else supports_rules and not view.groups.value,
         groups=group_rows(judged),
         services=tuple(row for row in services if row.placements),
     )
@@ -138,9 +141,9 @@ def _last_failover(facts: ClusterFacts, view: HaModel) -> tuple[FailoverRow | No
     """Return the last failover in any node's journal, and the nodes that were searched. The master can change."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
     failovers_by_node = {
-        node.name: node.ha.failovers.value
+        node.name: failovers.value
         for node in facts.responding_nodes
-        if node.ha and node.ha.failovers and node.ha.failovers.value is not None
+        if (failovers := node[HA].failovers) and failovers.is_read
     }
     # The CRM logs a recovery before the attempt, which fails for a blocking resource.
     blocking = blocking_resources(view)

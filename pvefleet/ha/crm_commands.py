@@ -35,7 +35,7 @@ def crm_accepts_commands(facts: ClusterFacts) -> Verdict:
         return unmet("the CRM status (manager_status) could not be read")
     if view.manager.disarm:
         why = f"HA is {view.manager.disarm.state}, so HA commands would exit 0 but have no effect"
-        queue = view.files.commands.value if view.files else None
+        queue = view.files.commands.or_none if view.files else None
         may_be_armed = queue is None or bool(queue.lines)
         return unmet(why) if may_be_armed else blocked(why)
     return (
@@ -59,7 +59,7 @@ def resource_accepts_commands(facts: ClusterFacts, *, sid: str) -> Verdict:
 
 
 def _target_state(view: HaModel, sid: str) -> str:
-    resource = (view.resources or {}).get(sid)
+    resource = view.resources.or_else({}).get(sid)
     return "stopped" if resource and resource.state in ("stopped", "disabled") else "started"
 
 
@@ -73,7 +73,7 @@ def is_resource_on_node(facts: ClusterFacts, *, sid: str, node: str) -> Verdict:
         return unmet(f"HA is still moving {sid} from {service.node} to {service.target}")
     if service.node == node:
         return MET
-    queue = view.files.commands.value if view.files else None
+    queue = view.files.commands.or_none if view.files else None
     status_written_at = (view.manager.timestamp if view.manager else None) or 0
     # The CRM empties the queue at the start of a cycle, but writes the results to its status only at the end.
     if queue is not None and queue.changed_at is not None and (queue.lines or status_written_at <= queue.changed_at):

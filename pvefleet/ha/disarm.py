@@ -197,7 +197,7 @@ class ArmHa(_SwitchHa):
         services = systemd_services.service_stop_order(facts) if services_stopped and not natively_disarmed else ()
         kept = keep_in_place.guests_to_keep(facts) if natively_disarmed or services else ()
         ignored = keep_in_place.ignored_sids(kept)
-        queue = view.files.commands.value if services and view.files else None
+        queue = view.files.commands.or_none if services and view.files else None
         return Premise(
             ha_manager_node(facts, view),
             view.has_resources,
@@ -271,7 +271,7 @@ def _arming_starts_guests(facts: ClusterFacts) -> bool:
 def _pending_changes(facts: ClusterFacts, view: HaModel) -> Iterator[GuestPromise]:
     """Yield the requested state of each HA resource that is known to differ from it. HA skips resources in error."""
     for present in guest_state.promise_unchanged(guest_inventory(facts).guests):
-        resource, service = (view.resources or {}).get(present.sid), view.services.get(present.sid)
+        resource, service = view.resources.or_else({}).get(present.sid), view.services.get(present.sid)
         if resource is None or resource.state == IGNORED or (service and service.state == "error"):
             continue
         if (settings_of(resource).state == STARTED) != present.running:

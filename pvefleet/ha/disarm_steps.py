@@ -51,7 +51,7 @@ def disarm_findings(facts: ClusterFacts) -> Iterator[Finding]:
     if not must_disarm_ha(facts):
         return
     for node in facts.responding_nodes:
-        version = node.version.value.version if node.version.value else ""
+        version = node.version.value.version if node.version.or_none else ""
         if version and lacks_disarm_command(version):
             message = f"{node.name} runs Proxmox VE {version}, whose CRM does not support the disarm-ha command"
             yield HA_NOT_DISARMABLE.finding(node.name, message)
@@ -160,7 +160,7 @@ def armed_model(ha: HaModel, left_ignored: Sequence[str] = ()) -> HaModel:
     ha = replace(ha, manager=replace(ha.manager, disarm=None) if ha.manager else None)
     if not saved_states.has_saved_states(ha):
         return ha
-    ignored = (sid for sid, resource in (ha.resources or {}).items() if resource.state == "ignored")
+    ignored = (sid for sid, resource in ha.resources.or_else({}).items() if resource.state == "ignored")
     return with_resources(ha, (ResourceUpdate(sid, "started") for sid in ignored if sid not in left_ignored))
 
 
@@ -183,14 +183,14 @@ def is_safe_to_arm(facts: ClusterFacts) -> Verdict:
             continue
         if not node.responded:
             return unmet(f"{node.name} could not be read: {node.error.message if node.error else 'no response'}")
-        status = node.quorum.value
+        status = node.quorum.or_none
         if status is None:
             return unmet(f"corosync on {node.name} does not respond")
         if {member.nodeid for member in status.members} != set(members.main.members):
             return unmet(f"{node.name} reports a different corosync membership than the other nodes")
         if not status.quorate:
             return unmet(f"{node.name} is not quorate")
-    if len({node.quorum.value.ring_id for node in facts.nodes if node.name not in offline and node.quorum.value}) > 1:
+    if len({node.quorum.value.ring_id for node in facts.nodes if node.name not in offline and node.quorum.or_none}) > 1:
         return unmet("the nodes report different corosync ring IDs")
     confirmed_down = expected.are_confirmed_down(facts, names=offline)
     if not confirmed_down.met:

@@ -13,6 +13,7 @@ from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import memory_mib
@@ -48,7 +49,7 @@ def estimate_placement(
         facts: must contain HA, GUESTS and GUEST_CONFIGS, and also ROOM if the scheduler does more than count guests.
         view: the current HA model, or one with changed rules.
     """
-    online = (view.available_nodes or frozenset()) - lost - drained
+    online = view.available_nodes.or_else(frozenset()) - lost - drained
     in_maintenance = frozenset(node for node, state in view.node_states.items() if state == "maintenance")
     scheduler = view.files.options.scheduling if view.files else BASIC
     node_sizes = _node_sizes(facts, online) if scheduler == STATIC else None
@@ -66,7 +67,7 @@ def estimate_placement(
 
 def _node_sizes(facts: ClusterFacts, online: frozenset[str]) -> Mapping[str, Capacity] | None:
     """Return the size of each of these nodes, or None if one is unknown. The CRM compares all nodes or none by size."""
-    hardware = {node.name: node.room.machinery.value for node in facts.responding_nodes if node.room}
+    hardware = {node.name: node[ROOM].machinery.or_none for node in facts.responding_nodes if node.has(ROOM)}
     sizes = {
         name: Capacity(node_hardware.cpus, node_hardware.memory)
         for name, node_hardware in hardware.items()
@@ -160,7 +161,7 @@ def _changed_outcomes(
     facts: ClusterFacts, before: HaModel, after: HaModel
 ) -> Iterator[tuple[Guest, PredictedOutcome, Estimate]]:
     """Yield the guests that HA would move, or find no node for, because of the change."""
-    if not before.has_active_master or before.available_nodes is None or (before.manager and before.manager.disarm):
+    if not before.has_active_master or not before.available_nodes.is_read or (before.manager and before.manager.disarm):
         return
     current, changed = estimate_placement(facts, before), estimate_placement(facts, after)
     guests = {sid_of(guest): guest for guest in guest_inventory(facts).guests}

@@ -118,11 +118,11 @@ def _run_until_stable(
 
 
 def _initial_services(view: HaModel, constraints: PlacementConstraints, alive: frozenset[str]) -> Iterator[_Service]:
-    for sid, resource in (view.resources or {}).items():
+    for sid, resource in view.resources.or_else({}).items():
         known = view.services.get(sid)
         owner = view.owner(resource.vmid)
         node = known.node if known else owner[0] if owner else None
-        deleted = view.guests is not None and owner is None
+        deleted = view.guests.is_read and owner is None
         if resource.state == "ignored" or node is None or deleted:
             continue
         state = known.state if known else "request_start"

@@ -67,7 +67,7 @@ def guests_to_keep(facts: ClusterFacts) -> tuple[KeptGuest, ...]:
 
 def _endangered(facts: ClusterFacts, ha: HaModel) -> dict[str, str]:
     """Map each resource that HA may migrate over its unreplicated data to the node that has the data."""
-    sids = {resource.vmid: sid for sid, resource in (ha.resources or {}).items()}
+    sids = {resource.vmid: sid for sid, resource in ha.resources.or_else({}).items()}
     moves = sorted({(move.vmid, move.node) for move in moves_when_armed(ha)})
     return {sids[vmid]: node for vmid, node in moves if unsalvaged.data_at_stake(facts, vmid, node)}
 
@@ -97,7 +97,7 @@ def keep_steps(guests: Sequence[KeptGuest], *, through: str) -> Iterator[Step]:
 
 def is_kept_in_place(facts: ClusterFacts, *, guest: KeptGuest) -> Verdict:
     """Check that the resource has the setting that keeps it on its node, or has been removed from HA."""
-    resources = build_ha_model(facts).resources
+    resources = build_ha_model(facts).resources.or_none
     if resources is None:
         return unmet("the HA resource configuration could not be read")
     resource = resources.get(guest.sid)

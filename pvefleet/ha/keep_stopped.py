@@ -34,7 +34,9 @@ def ignored_resources_that_would_start(facts: ClusterFacts) -> tuple[str, ...]:
         return ()
     stopped = {guest.vmid for guest in guest_inventory(facts).guests if guest.state is GuestState.STOPPED}
     ignored = (
-        sid for sid, resource in (ha.resources or {}).items() if resource.state == IGNORED and resource.vmid in stopped
+        sid
+        for sid, resource in ha.resources.or_else({}).items()
+        if resource.state == IGNORED and resource.vmid in stopped
     )
     return tuple(sorted(sid for sid in ignored if sid in ha.services and ha.services[sid].state in _STARTING_STATES))
 
@@ -72,7 +74,7 @@ def _state_step(
 
 
 def _have_state(facts: ClusterFacts, *, sids: Sequence[str], state: str) -> Verdict:
-    resources = build_ha_model(facts).resources
+    resources = build_ha_model(facts).resources.or_none
     if resources is None:
         return unmet("the HA resource configuration could not be read")
     pending = [sid for sid in sids if sid in resources and resources[sid].state != state]

@@ -165,12 +165,12 @@ class _ManageGuests(Procedure[Premise]):
 
     def _changes(self, facts: ClusterFacts) -> tuple[HaModel, tuple[ResourceChange, ...]]:
         ha = build_ha_model(facts)
-        if ha.resources is None:
+        if not ha.resources.is_read:
             raise Refused("the HA resource configuration could not be read")
         changes = []
         for guest in self._selected_guests(facts):
             sid = sid_of(guest)
-            before = resource_steps.settings_of(ha.resources[sid]) if sid in ha.resources else None
+            before = resource_steps.settings_of(ha.resources.value[sid]) if sid in ha.resources.value else None
             after = self.new_settings(guest, before)
             if after and after.state == STARTED and not (before and before.state == STARTED):
                 require_not_held(facts, guest.vmid)
@@ -237,7 +237,7 @@ class AddGuests(_ManageGuests):
         new = {change.sid for change in changes}
         added = (guest.vmid for guest in self._selected_guests(facts) if sid_of(guest) in new)
         yield from unknown_sharing_findings(replication_view(facts), added, SHARING_UNKNOWN)
-        storages = replication_view(facts).storages
+        storages = replication_view(facts).storages.or_none
         for guest in self._selected_guests(facts):
             if sid_of(guest) not in new or guest.conf is None or storages is None:
                 continue
@@ -261,7 +261,9 @@ def _missing_replica_findings(facts: ClusterFacts, ha: HaModel, changes: Sequenc
             kind, _, vmid = change.sid.partition(":")
             group = dict(change.after.options).get("group")
             added[change.sid] = HaResource(change.sid, kind, int(vmid), change.after.state, group, None, None, None, "")
-    allowed = allowed_nodes_by_sid(replace(ha, resources={**(ha.resources or {}), **added}))
+    allowed = allowed_nodes_by_sid(
+        replace(ha, resources=ha.resources.with_value({**ha.resources.or_else({}), **added}))
+    )
     for finding in ha_replica_findings(replication_view(facts), added.values(), allowed):
         yield replace(finding, acceptable=False)
 

@@ -9,16 +9,16 @@ from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.core.advice import Fix, native_step, remark
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.pve.ha import FailingMigration
+from pvefleet.facts.pve.ha import HA, FailingMigration
 from pvefleet.findings.ha import HA_MIGRATION_TOO_LONG
 
 
 def migration_loop_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
     """Yield a finding for each HA resource whose migration keeps failing."""
     for node in facts.responding_nodes:
-        for failing in node.ha.failing_migrations if node.ha else ():
+        for failing in node[HA].failing_migrations if node.has(HA) else ():
             service = view.services.get(f"vm:{failing.vmid}") or view.services.get(f"ct:{failing.vmid}")
             if service and service.node == node.name:
                 yield _finding(with_advice_facts(facts), view, service, failing)
@@ -28,12 +28,12 @@ def _finding(facts: ClusterFacts, view: HaModel, service: ServiceStatus, failing
     # A healthy cluster.status does not pay for this import.
     from pvefleet.guests.placement.prerequisites import why_migration_fails
 
-    node, recent = service.node, node_value(facts, service.node, GUEST_TASKS)
+    node, recent = service.node, facts.node(service.node)[GUEST_TASKS].or_none
     errors = [task.errors for task in (recent.tasks if recent else ()) if task.vmid == failing.vmid and task.errors]
     evidence = list(errors[-1]) if errors else []
     fix: Fix = (native_step(f"Read the task log on {node}", f"pvenode task log {failing.upid}", node=node),)
     # Between two attempts, the CRM names no target.
-    targets = [service.target] if service.target else sorted((view.available_nodes or frozenset()) - {node})
+    targets = [service.target] if service.target else sorted(view.available_nodes.or_else(frozenset()) - {node})
     if cause := why_migration_fails(facts, failing.vmid, targets):
         evidence.insert(0, f"{'cause' if len(targets) == 1 else 'possible cause'}: {cause.why}")
         fix = cause.fix or fix

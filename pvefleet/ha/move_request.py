@@ -23,6 +23,7 @@ from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.findings.drain import (
     AFFINITY_BLOCKS_MIGRATION,
@@ -109,7 +110,7 @@ class MoveRequest:
 
         *planned_moves* maps other HA resources to the nodes to which they are going to move.
         """
-        if self.node not in (build_ha_model(facts).available_nodes or ()):
+        if self.node not in build_ha_model(facts).available_nodes.or_else(()):
             return f"{self.node} is not available to HA"
         for other in self.moving_sids(facts):
             if planned_moves.get(other, self.node) != self.node:
@@ -137,18 +138,18 @@ class MoveRequest:
         """Record the guest's current node and the node on which the command runs."""
         view = build_ha_model(facts)
         sid = _resolve_sid(facts, self.guest)
-        service, resource = view.services.get(sid), (view.resources or {}).get(sid)
+        service, resource = view.services.get(sid), view.resources.or_else({}).get(sid)
         if service is None or resource is None or view.manager is None:
             raise Refused(
                 f"the CRM does not manage {sid}", hint=pvefleet_step("check its HA state", f"{PROGRAM} ha.status")
             )
-        if self.node not in (view.available_nodes or ()):
+        if self.node not in view.available_nodes.or_else(()):
             state = view.node_states.get(self.node, "unknown")
             raise Refused(f"cannot move {sid} to {self.node}: the node's HA state is {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
         names = {node.name: node.pve_name for node in facts.nodes}
         along, home = _kept_together_with(facts, sid), names.get(service.node, service.node)
-        movers = filter(None, map((view.resources or {}).get, (sid, *along)))
+        movers = filter(None, map(view.resources.or_else({}).get, (sid, *along)))
         stopped = {mover.sid for mover in movers if mover.state in ("stopped", "disabled")}
         state = "stopped" if sid in stopped else "started"
         stopped_along = tuple(other for other in along if other in stopped)
@@ -209,13 +210,13 @@ def _has_moved(facts: ClusterFacts, *, promise: GuestPromise) -> Verdict:
 def _resolve_sid(facts: ClusterFacts, guest: str) -> str:
     """Resolve the operator's name for a guest to its resource ID. Raise UsageError if HA does not manage the guest."""
     view = build_ha_model(facts)
-    if view.resources is None:
+    if not view.resources.is_read:
         raise Refused("the HA resource configuration could not be read")
     known, named = _sids_by_vmid(facts), _vmids_by_name(facts).get(guest, ())
     if len(named) > 1:
         raise UsageError(f"several guests are named {guest}: {', '.join(named)}", hint="specify the VMID instead")
     sid = known.get(named[0] if named and guest not in known else guest, guest)
-    resource = view.resources.get(sid)
+    resource = view.resources.value.get(sid)
     if resource is None or resource.state == "ignored":
         exists = sid in known.values()
         hint = pvefleet_step("list the HA resources", f"{PROGRAM} ha.status")
@@ -229,14 +230,14 @@ def _resolve_sid(facts: ClusterFacts, guest: str) -> str:
 
 @cached_per_facts
 def _sids_by_vmid(facts: ClusterFacts) -> Mapping[str, str]:
-    return {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in (build_ha_model(facts).guests or {}).items()}
+    return {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in build_ha_model(facts).guests.or_else({}).items()}
 
 
 @cached_per_facts
 def _vmids_by_name(facts: ClusterFacts) -> Mapping[str, Sequence[str]]:
     vmids = defaultdict(list)
     for node in facts.responding_nodes:
-        if node.guests_here and (guests := node.guests_here.value):
+        if guests := node[GUESTS].listed.or_none:
             for guest in (*guests.vms, *guests.containers):
                 vmids[guest.name].append(str(guest.vmid))
     return vmids
@@ -294,13 +295,13 @@ def _why_ha_moves_it_back(view: HaModel, rule: Constraint, sid: str, node: str) 
             if rule.strict
             else _failback_reason(view, rule, sid)
         )
-    online = {name for name in allowed if name in (view.available_nodes or ())}
+    online = {name for name in allowed if name in view.available_nodes.or_else(())}
     best = max((priorities.get(name, 0) for name in online), default=0)
     return _failback_reason(view, rule, sid) if priorities.get(node, 0) < best else ""
 
 
 def _failback_reason(view: HaModel, rule: Constraint, sid: str) -> str:
-    resource = (view.resources or {}).get(sid)
+    resource = view.resources.or_else({}).get(sid)
     if rule.failback is False or (resource is not None and resource.failback is False):
         return ""
     return f"{_label(rule)} prefers other nodes for {sid}, and failback is enabled"

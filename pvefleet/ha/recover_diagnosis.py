@@ -84,13 +84,13 @@ def diagnose_resource(facts: ClusterFacts, selector: str) -> StuckResource:
     """Return the HA state of the single guest that the selector *selector* matches. Requires :data:`READS`."""
     ha = build_ha_model(facts)
     guests = match_guests(facts, parse(selector)).guests
-    if ha.resources is None or ha.manager is None or not guests:
+    if not ha.resources.is_read or ha.manager is None or not guests:
         raise Refused("the HA status or the guest list could not be read")
     if len(guests) > 1:
         numbers = ", ".join(str(match.vmid) for match in guests)
         raise UsageError(f"{selector} matches several guests: {numbers}", hint="recover one guest at a time")
     (guest,) = guests
-    resource, service = ha.resources.get(sid_of(guest)), ha.services.get(sid_of(guest))
+    resource, service = ha.resources.value.get(sid_of(guest)), ha.services.get(sid_of(guest))
     if resource is None:
         raise not_an_ha_resource(guest.vmid)
     state = service.state if service else ""
@@ -159,7 +159,7 @@ def _relaxations_of(facts: ClusterFacts, ha: HaModel, rule: Constraint) -> Itera
     any node, or it gets one more node, which suits a guest whose disks exist only there.
     """
     before = (configured_groups if rule.kind is RuleKind.GROUP else configured_rules)(ha)[rule.name]
-    unmanaged = tuple(sid for sid in before.guests if sid not in (ha.resources or {}))
+    unmanaged = tuple(sid for sid in before.guests if sid not in ha.resources.or_else({}))
     if rule.kind is RuleKind.RESOURCE_AFFINITY:
         yield RuleChange(rule.name, before, before.with_options({"disable": "1"}), unmanaged)
         return
@@ -167,7 +167,7 @@ def _relaxations_of(facts: ClusterFacts, ha: HaModel, rule: Constraint) -> Itera
     if rule.positive:
         lowest = min((priority for _, priority in before.nodes), default=0)
         names = {node.name: node.pve_name for node in facts.nodes}
-        for node in sorted((ha.available_nodes or frozenset()).difference(rule.target_nodes(ha.nodes))):
+        for node in sorted(ha.available_nodes.or_else(frozenset()).difference(rule.target_nodes(ha.nodes))):
             nodes = tuple(sorted((*before.nodes, (names.get(node, node), lowest))))
             yield RuleChange(rule.name, before, replace(before, nodes=nodes), unmanaged)
 

@@ -56,7 +56,7 @@ class ResourceInError:
 def resources_in_error(facts: ClusterFacts, *, sids: Iterable[str]) -> tuple[ResourceInError, ...]:
     """Return those resources in *sids* that are in state ``error``."""
     view = build_ha_model(facts)
-    resources = view.resources or {}
+    resources = view.resources.or_else({})
     managed = view.has_active_master and not (view.manager and view.manager.disarm)
     return tuple(
         ResourceInError(sid, _options_set(resources[sid]), managed)
@@ -76,7 +76,7 @@ def requested_state(facts: ClusterFacts, *, sid: str) -> str:
 
     Raise ValueError if the HA resource configuration could not be read.
     """
-    resources = build_ha_model(facts).resources
+    resources = build_ha_model(facts).resources.or_none
     if resources is None:
         raise ValueError("the HA resource configuration could not be read")
     return (resources[sid].state or "started") if sid in resources else ""
@@ -90,7 +90,7 @@ def has_requested_state(
     With *is_premise*, the plan has seen that state, so only an operator can have changed it to any but ``ignored``.
     """
     verdict = _has_one_of(facts, sid, (state, or_state or state))
-    if verdict.met or not is_premise or build_ha_model(facts).resources is None:
+    if verdict.met or not is_premise or not build_ha_model(facts).resources.is_read:
         return verdict
     return verdict if requested_state(facts, sid=sid) == IGNORED else blocked(verdict.why)
 
@@ -116,7 +116,7 @@ def is_released_by_crm(facts: ClusterFacts, *, sid: str) -> Verdict:
     if view.manager is None and view.has_resources:
         return unmet("the CRM status (manager_status) could not be read")
     service = view.services.get(sid)
-    if service and service.state == _ERROR and view.resources is not None and sid not in view.resources:
+    if service and service.state == _ERROR and view.resources.is_read and sid not in view.resources.value:
         # No CRM is active that would drop the entry, and HA never acts on a resource in state error.
         return MET
     return MET if service is None else unmet(f"the CRM still manages {sid} (state {service.state})")

@@ -10,6 +10,7 @@ from parsers.manager_status import ServiceStatus
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.report import (
     Compliance,
     HaGroupRow,
@@ -38,7 +39,7 @@ def service_rows(facts: ClusterFacts, view: HaModel, evaluations: Sequence[RuleE
         for sid, placement in evaluation.guests.items():
             placements[sid].append(placement)
     moving = _moving_seconds(facts)
-    sids = sorted({*(view.resources or {}), *view.services}, key=lambda sid: (_vmid(sid) or 0, sid))
+    sids = sorted({*view.resources.or_else({}), *view.services}, key=lambda sid: (_vmid(sid) or 0, sid))
     return tuple(_service_row(view, sid, tuple(placements[sid]), moving) for sid in sids)
 
 
@@ -50,7 +51,7 @@ def _vmid(sid: str) -> int | None:
 def _service_row(
     view: HaModel, sid: str, placements: tuple[Placement, ...], moving: Mapping[tuple[str, int], float]
 ) -> HaServiceRow:
-    resource, service = (view.resources or {}).get(sid), view.services.get(sid)
+    resource, service = view.resources.or_else({}).get(sid), view.services.get(sid)
     vmid = _vmid(sid)
     owner = view.owner(vmid)
     node = service.node if service else (owner[0] if owner else None)
@@ -84,7 +85,7 @@ def _requested_state(resource: HaResource) -> str:
 
 def guest_exists(view: HaModel, sid: str) -> bool | None:
     """Return whether the guest exists and has the type that *sid* names; None if the guest list was not read."""
-    if view.guests is None:
+    if not view.guests.is_read:
         return None
     owner = view.owner(_vmid(sid))
     return owner is not None and owner[1] == _TYPES.get(sid.partition(":")[0], owner[1])
@@ -92,7 +93,7 @@ def guest_exists(view: HaModel, sid: str) -> bool | None:
 
 def _display_state(view: HaModel, sid: str, resource: HaResource | None, service: ServiceStatus | None) -> str:
     """Return the resource's state as ``ha-manager status`` shows it, or ``?`` if the HA files were not read."""
-    if view.manager is None or view.resources is None:
+    if view.manager is None or not view.resources.is_read:
         return "?"
     if resource is None:
         return "deleting"
@@ -119,10 +120,10 @@ def _display_state(view: HaModel, sid: str, resource: HaResource | None, service
 def _moving_seconds(facts: ClusterFacts) -> dict[tuple[str, int], float]:
     """Return how long each migration has been running, by source node and VMID."""
     return {
-        (node.name, migration.vmid): node.ha.clock - migration.since
+        (node.name, migration.vmid): node[HA].clock - migration.since
         for node in facts.responding_nodes
-        if node.ha and node.ha.moving.value
-        for migration in node.ha.moving.value
+        if node[HA].moving.or_none
+        for migration in node[HA].moving.value
     }
 
 
@@ -236,7 +237,7 @@ def manager_row(view: HaModel) -> HaManagerRow:
         node=view.manager.master_node if view.manager else None,
         state=manager_state(view),
         age_seconds=None if view.manager_age is None else round(view.manager_age, 1),
-        commands_waiting=len(files.commands.value.lines) if files and files.commands.value else None,
+        commands_waiting=len(files.commands.value.lines) if files and files.commands.or_none else None,
         shutdown_policy=files.options.shutdown_policy if files else None,
         scheduling=files.options.scheduling if files else None,
         seen_by=view.source_node,
@@ -253,13 +254,13 @@ def manager_state(view: HaModel) -> ManagerState:
         return ManagerState.UNKNOWN if view.quorate is None else ManagerState.NONE
     if view.has_active_master:
         return ManagerState.ACTIVE
-    return ManagerState.IDLE if view.resources is not None and not view.has_resources else ManagerState.SILENT
+    return ManagerState.IDLE if view.resources.is_read and not view.has_resources else ManagerState.SILENT
 
 
 def _ha_state(view: HaModel) -> HaState:
     """Return the overall state of HA."""
     manager = view.manager
-    if manager is None or view.resources is None:
+    if manager is None or not view.resources.is_read:
         return HaState.UNKNOWN
     if manager.disarm is not None:
         return HaState.DISARMED if manager.disarm.state == "disarmed" else HaState.DISARMING
@@ -273,7 +274,7 @@ def _ha_state(view: HaModel) -> HaState:
 def summarize_ha(view: HaModel, services: Sequence[HaServiceRow]) -> HaSummary:
     """Return the one-line summary of HA."""
     manager = manager_row(view)
-    known = view.manager is not None and view.resources is not None
+    known = view.manager is not None and view.resources.is_read
     counts = Counter(row.state for row in services).most_common()
     return HaSummary(
         state=_ha_state(view),

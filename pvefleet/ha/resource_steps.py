@@ -91,7 +91,7 @@ def settings_of(resource: HaResource) -> HaSettings:
 
 def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None) -> Verdict:
     """Check that the resource has the *wanted* settings or, if *wanted* is None, that it is not an HA resource."""
-    resources = build_ha_model(facts).resources
+    resources = build_ha_model(facts).resources.or_none
     if resources is None:
         return unmet("the HA resource configuration could not be read")
     current = settings_of(resources[sid]) if sid in resources else None
@@ -240,5 +240,5 @@ def _describe_settings(settings: HaSettings) -> str:
 def rules_listing(view: HaModel, sids: Iterable[str]) -> Mapping[str, tuple[str, ...]]:
     """Map each rule that lists any of *sids* to those of them that it lists."""
     wanted = frozenset(sids)
-    named = {rule.id: tuple(sid for sid in rule.resources if sid in wanted) for rule in view.rules or ()}
+    named = {rule.id: tuple(sid for sid in rule.resources if sid in wanted) for rule in view.rules.or_else(())}
     return {name: members for name, members in named.items() if members}

@@ -121,8 +121,8 @@ def _uniform_evaluation(
 
 def _occupied_node(view: HaModel, rule: Constraint, sid: str) -> str | Placement:
     """Return the node that the resource occupies or, if it occupies none, its final ``Placement``."""
-    resource, service = (view.resources or {}).get(sid), view.services.get(sid)
-    if view.manager is None or view.resources is None:
+    resource, service = view.resources.or_else({}).get(sid), view.services.get(sid)
+    if view.manager is None or not view.resources.is_read:
         verdict, reason = Compliance.UNKNOWN, "has an unknown HA state"
     elif resource is None and service is None:
         verdict, reason = Compliance.NOT_RUNNING, "is not an HA resource"
@@ -165,11 +165,11 @@ def _why_not_on_preferred(view: HaModel, rule: Constraint, sid: str, top: Sequen
     service = view.services[sid]
     if service.target in top:
         return f"is migrating to {service.target}"
-    if view.available_nodes is None:
+    if not view.available_nodes.is_read:
         return f"prefers {preferred}"
-    if not view.available_nodes.intersection(top):
+    if not view.available_nodes.value.intersection(top):
         return f"prefers {preferred}, which is not available"
-    resource = (view.resources or {}).get(sid)
+    resource = view.resources.or_else({}).get(sid)
     if rule.failback is False or (resource and resource.failback is False):
         return f"prefers {preferred}, which is available, but failback is disabled"
     return f"prefers {preferred}, which is available"

@@ -15,7 +15,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.pve.ha import HaFacts
+from pvefleet.facts.pve.ha import HA, HaFacts
 from pvefleet.findings.ha import (
     CONFLICTING_RULE_IGNORED,
     FENCE_CFG_UNUSED,
@@ -49,8 +49,8 @@ def rule_findings(view: HaModel, evaluations: Sequence[RuleEvaluation], members:
             message = f"HA {noun} {name} lists nodes that are not in the cluster: {', '.join(unknown_nodes)}"
             change = _remove_nodes_argv(view, evaluation.constraint, unknown_nodes)
             yield RULE_LISTS_UNKNOWN_NODE.finding(name, message, node=view.source_node, change=change)
-        if evaluation.constraint.kind is not RuleKind.GROUP and view.resources is not None:
-            unmanaged = [sid for sid in evaluation.constraint.resources if sid not in view.resources]
+        if evaluation.constraint.kind is not RuleKind.GROUP and view.resources.is_read:
+            unmanaged = [sid for sid in evaluation.constraint.resources if sid not in view.resources.value]
             if unmanaged:
                 message = f"HA rule {name} lists guests that are not HA resources: {', '.join(unmanaged[:5])}"
                 yield RULE_LISTS_NON_HA_GUEST.finding(
@@ -79,16 +79,14 @@ def _remove_nodes_argv(view: HaModel, rule: Constraint, unknown_nodes: Collectio
 def _has_no_available_node(view: HaModel, evaluation: RuleEvaluation) -> bool:
     limits = evaluation.constraint.strict and evaluation.constraint.kind in (RuleKind.GROUP, RuleKind.NODE_AFFINITY)
     followed = evaluation.verdict not in (Compliance.DISABLED, Compliance.IGNORED)
-    if not (
-        limits and followed and evaluation.constraint.resources and view.quorate and view.available_nodes is not None
-    ):
+    if not (limits and followed and evaluation.constraint.resources and view.quorate and view.available_nodes.is_read):
         return False
-    return not view.available_nodes.intersection(evaluation.constraint.target_nodes(view.nodes))
+    return not view.available_nodes.value.intersection(evaluation.constraint.target_nodes(view.nodes))
 
 
 def group_findings(view: HaModel, subject: str) -> Iterator[Finding]:
     """Yield findings for a mix of groups and rules, unmigrated groups, rules on Proxmox VE 8, and missing groups."""
-    groups, rules = view.groups or {}, view.rules or ()
+    groups, rules = view.groups.or_else({}), view.rules.or_else(())
     if groups and rules:
         message = f"the cluster has both {count(len(groups), 'HA group')} and {count(len(rules), 'HA rule')}"
         yield GROUPS_AND_RULES_MIXED.finding(subject, message, sorted(groups) + [rule.id for rule in rules])
@@ -99,11 +97,11 @@ def group_findings(view: HaModel, subject: str) -> Iterator[Finding]:
         ignored = ["the CRM master runs Proxmox VE 8 and ignores the rules"] if view.master_uses_rules is False else []
         message = "HA rules are configured, but a node still runs Proxmox VE 8, which does not support them"
         yield RULES_WITH_PVE8_NODE.finding(subject, message, ignored)
-    if view.groups is None:
+    if not view.groups.is_read:
         return
     missing: dict[str, list[str]] = defaultdict(list)
-    for resource in (view.resources or {}).values():
-        if resource.group and resource.group not in view.groups:
+    for resource in view.resources.or_else({}).values():
+        if resource.group and resource.group not in view.groups.value:
             missing[resource.group].append(resource.sid)
     for name, sids in missing.items():
         message = f"HA resources refer to HA group {name}, which does not exist"
@@ -126,7 +124,7 @@ def ha_file_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
         return
     reference = dict(view.files.digests)
     for node in facts.responding_nodes:
-        files = node.ha.files.value if node.ha else None
+        files = node[HA].files.or_none
         if files is None or node.name == view.source_node:
             continue
         digests = dict(files.digests)
@@ -142,9 +140,9 @@ def ha_file_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
 def ha_source_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
     """Yield findings for HA sources that could not be read or parsed. Shared files are reported for one node only."""
     for node in facts.responding_nodes:
-        if node.ha is not None:
+        if node.has(HA):
             yield from unread_source_findings(
-                node, _observations(node.ha, is_source_node=node.name == view.source_node)
+                node, _observations(node[HA], is_source_node=node.name == view.source_node)
             )
 
 
@@ -154,5 +152,5 @@ def _observations(ha: HaFacts, *, is_source_node: bool) -> Iterator[Seen[Any]]:
     yield ha.units
     if ha.moving.kind is not ProblemKind.ABSENT:
         yield ha.moving
-    if ha.files.value and is_source_node:
+    if ha.files.or_none and is_source_node:
         yield from ha.files.value.observations

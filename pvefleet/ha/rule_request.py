@@ -69,7 +69,7 @@ def not_an_ha_resource(vmid: int) -> UsageError:
 def select_ha_resources(facts: ClusterFacts, view: HaModel, selector_text: str) -> tuple[str, ...]:
     """Return the IDs of the HA resources that a selector matches. A guest given by VMID or name must be one."""
     selector = parse(selector_text)
-    chosen, managed = match_guests(facts, selector).guests, view.resources
+    chosen, managed = match_guests(facts, selector).guests, view.resources.or_none
     if managed is None or not chosen:
         raise Refused("the guest list or the HA resource configuration could not be read")
     outside = [guest for guest in chosen if sid_of(guest) not in managed]
@@ -156,7 +156,7 @@ def _members(facts: ClusterFacts, view: HaModel, request: RuleRequest, before: R
     sids = requested_members(facts, view, request, before.guests)
     if sids == set(before.guests):
         return before.guests
-    return tuple(sorted(sids.intersection(view.resources or ())))
+    return tuple(sorted(sids.intersection(view.resources.or_else(()))))
 
 
 def requested_members(facts: ClusterFacts, view: HaModel, request: RuleRequest, before: Collection[str]) -> set[str]:

@@ -42,7 +42,7 @@ class RuleSettings:
 
 def configured_rules(view: HaModel) -> Mapping[str, RuleSettings]:
     """Return the settings of every rule by name. Raise Refused if the rules were not read."""
-    entries = view.files.rules.value if view.files else None
+    entries = view.files.rules.or_none if view.files else None
     if entries is None:
         raise Refused("the HA rules could not be read")
     return {rule.id: _rule_settings(rule) for rule in entries}
@@ -50,7 +50,7 @@ def configured_rules(view: HaModel) -> Mapping[str, RuleSettings]:
 
 def configured_groups(view: HaModel) -> Mapping[str, RuleSettings]:
     """Return the settings of every group by name. Raise Refused if the groups were not read."""
-    entries = view.files.groups.value if view.files else None
+    entries = view.files.groups.or_none if view.files else None
     if entries is None:
         raise Refused("the HA groups could not be read")
     return {group.name: _group_settings(group) for group in entries}
@@ -83,9 +83,9 @@ def _nodes(nodes: tuple[tuple[str, int | None], ...]) -> tuple[tuple[str, int], 
 def with_rules(facts: ClusterFacts, view: HaModel, changes: Mapping[str, RuleSettings | None]) -> HaModel:
     """Return the HA model with these rules added or replaced. None removes the rule of that name."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    kept = tuple(rule for rule in view.rules or () if rule.id not in changes)
+    kept = tuple(rule for rule in view.rules.or_else(()) if rule.id not in changes)
     new = (_to_ha_rule(name, settings, aliases) for name, settings in changes.items() if settings)
-    return replace(view, rules=(*kept, *new))
+    return replace(view, rules=view.rules.with_value((*kept, *new)))
 
 
 def _to_ha_rule(name: str, settings: RuleSettings, aliases: Mapping[str, str]) -> HaRule:
@@ -110,7 +110,7 @@ def with_group(
     *guests* maps resource IDs to their new group. An empty name removes the resource from its group.
     """
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    others = {key: group for key, group in (view.groups or {}).items() if key != name}
+    others = {key: group for key, group in view.groups.or_else({}).items() if key != name}
     if settings:
         options = dict(settings.options)
         others[name] = HaGroup(
@@ -120,11 +120,11 @@ def with_group(
             nofailback="nofailback" in options,
             comment=options.get("comment", ""),
         )
-    resources = dict(view.resources or {})
+    resources = dict(view.resources.or_else({}))
     resources |= {
         sid: replace(resources[sid], group=group or None) for sid, group in guests.items() if sid in resources
     }
-    return replace(view, groups=others, resources=resources)
+    return replace(view, groups=view.groups.with_value(others), resources=view.resources.with_value(resources))
 
 
 def require_rule_support(view: HaModel, name: str) -> None:
@@ -132,8 +132,8 @@ def require_rule_support(view: HaModel, name: str) -> None:
     if _runs_pve_8(view):
         hint = pvefleet_step("use an HA group", f"{PROGRAM} ha.add-group {name} --prefer NODE")
         raise Refused("Proxmox VE 8 does not support HA rules", hint=hint)
-    if view.groups:
-        names = ", ".join(sorted(view.groups))
+    if view.groups.or_none:
+        names = ", ".join(sorted(view.groups.value))
         hint = pvefleet_step("find out what delays the migration", f"{PROGRAM} ha.groups")
         raise Refused(f"cannot change HA rules until these HA groups are migrated to rules: {names}", hint=hint)
 

@@ -58,9 +58,9 @@ def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterat
     """
     state = manager_state(view)
     master = view.manager.master_node if view.manager else None
-    queue = view.files.commands.value if view.files else None
+    queue = view.files.commands.or_none if view.files else None
     queued = [f"queued CRM command: {line}" for line in queue.lines] if queue else []
-    has_managed_resources = any(resource.state != "ignored" for resource in (view.resources or {}).values())
+    has_managed_resources = any(resource.state != "ignored" for resource in view.resources.or_else({}).values())
     stopped = is_disarmed_by_stopping(view)
     is_quorate = view.quorate or is_standalone_host(facts)
     if is_quorate and has_managed_resources and not stopped and state in (ManagerState.SILENT, ManagerState.NONE):
@@ -246,12 +246,12 @@ def _describe_targets(view: HaModel, rule: Constraint) -> list[str]:
         return [f"the resource must be kept {'together with' if rule.positive else 'apart from'} other resources"]
     if rule.positive is False:
         nodes = sorted(rule.target_nodes(view.nodes))
-    available = view.available_nodes
+    available = view.available_nodes.or_none
     return [node if available is None or node in available else f"{node} (not available)" for node in nodes]
 
 
 def _missing_guest_findings(view: HaModel, row: HaServiceRow, wrong_node_fix: Fix) -> Iterator[Finding]:
-    if row.requested is None or row.vmid is None or view.guests is None:
+    if row.requested is None or row.vmid is None or not view.guests.is_read:
         return
     owner = view.owner(row.vmid)
     if not guest_exists(view, row.sid):

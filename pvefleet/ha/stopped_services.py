@@ -10,7 +10,7 @@ from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import HaModel, HaNode
 from pvefleet.cluster.nodes.unit_failures import failure_lines
 from pvefleet.core.advice import Fix, manual_step, native_step, remark
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.services import UNIT_JOURNALS
 
 WATCHDOG_MUX, CRM, LRM = "watchdog-mux", "pve-ha-crm", "pve-ha-lrm"
@@ -70,5 +70,5 @@ def start_services_fix(facts: ClusterFacts, view: HaModel, node: HaNode) -> Fix:
 
 
 def _has_logged(facts: ClusterFacts, name: str, error: str) -> bool:
-    journal = (node_value(with_advice_facts(facts), name, UNIT_JOURNALS) or {}).get(WATCHDOG_MUX, ())
+    journal = with_advice_facts(facts).node(name)[UNIT_JOURNALS].or_else({}).get(WATCHDOG_MUX, ())
     return any(error in line for line in failure_lines(journal))

@@ -75,9 +75,9 @@ def marked_rules(view: HaModel) -> Iterator[tuple[SuspendedRule, str]]:
 def is_suspended(view: HaModel, rule: SuspendedRule) -> bool:
     """Return whether the rule is disabled, or the group is unrestricted."""
     if rule.is_group:
-        group = (view.groups or {}).get(rule.name)
+        group = view.groups.or_else({}).get(rule.name)
         return group is not None and not group.restricted
-    entries = (entry for entry in view.rules or () if entry.id == rule.name)
+    entries = (entry for entry in view.rules.or_else(()) if entry.id == rule.name)
     return any(not entry.strict if rule.was_group else entry.disabled for entry in entries)
 
 
@@ -86,18 +86,22 @@ def with_suspended(view: HaModel, rules: Collection[SuspendedRule], *, suspended
     rule_names = {rule.name for rule in rules if not (rule.is_group or rule.was_group)}
     former_groups = {rule.name for rule in rules if rule.was_group}
     group_names = {rule.name for rule in rules if rule.is_group}
-    if rule_names and view.rules:
-        entries = (replace(entry, disabled=suspended) if entry.id in rule_names else entry for entry in view.rules)
-        view = replace(view, rules=tuple(entries))
-    if former_groups and view.rules:
-        entries = (replace(entry, strict=not suspended) if entry.id in former_groups else entry for entry in view.rules)
-        view = replace(view, rules=tuple(entries))
-    if group_names and view.groups:
+    if rule_names and view.rules.or_none:
+        entries = (
+            replace(entry, disabled=suspended) if entry.id in rule_names else entry for entry in view.rules.value
+        )
+        view = replace(view, rules=view.rules.with_value(tuple(entries)))
+    if former_groups and view.rules.or_none:
+        entries = (
+            replace(entry, strict=not suspended) if entry.id in former_groups else entry for entry in view.rules.value
+        )
+        view = replace(view, rules=view.rules.with_value(tuple(entries)))
+    if group_names and view.groups.or_none:
         groups = {
             name: replace(group, restricted=not suspended) if name in group_names else group
-            for name, group in view.groups.items()
+            for name, group in view.groups.value.items()
         }
-        view = replace(view, groups=groups)
+        view = replace(view, groups=view.groups.with_value(groups))
     return view
 
 

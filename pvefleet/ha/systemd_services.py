@@ -17,6 +17,7 @@ from pvefleet.cluster.releases import lacks_disarm_command
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.commands import Command
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
 
 LRM_UNIT, CRM_UNIT = "pve-ha-lrm", "pve-ha-crm"
 _COMMAND_TIMEOUT, _LRM_STOP_TIMEOUT, _CRM_STOP_TIMEOUT = 15.0, 90.0, 70.0
@@ -45,7 +46,7 @@ systemctl disable --now pve-ha-crm
 def all_support_disarm(facts: ClusterFacts) -> bool:
     """Return whether every responding node supports ``disarm-ha``. Any node may become the master."""
     return all(
-        node.version.value and not lacks_disarm_command(node.version.value.version) for node in facts.responding_nodes
+        node.version.or_none and not lacks_disarm_command(node.version.value.version) for node in facts.responding_nodes
     )
 
 
@@ -86,7 +87,7 @@ def can_stop_ha_services(facts: ClusterFacts, *, offline: Collection[str] = ()) 
     would finish. The nodes in *offline* are skipped.
     """
     view = build_ha_model(facts)
-    queue = view.files.commands.value if view.files else None
+    queue = view.files.commands.or_none if view.files else None
     if queue is None:
         return unmet("the CRM command queue could not be read")
     if queue.lines:
@@ -113,7 +114,7 @@ def are_ha_services_stopped(facts: ClusterFacts, *, offline: Collection[str] = (
     The nodes in *offline* are skipped for as long as they are offline.
     """
     skipped = set(offline).intersection(cluster_health.offline_and_unreachable(facts)) if offline else ()
-    units = {node.name: node.ha.units.value if node.ha else None for node in facts.nodes if node.name not in skipped}
+    units = {node.name: node[HA].units.or_none for node in facts.nodes if node.name not in skipped}
     unknown = next((name for name, states in units.items() if states is None), None)
     if unknown:
         return unmet(_unknown_state_message(unknown))

@@ -18,6 +18,7 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY, REMAINING_NODES_LOSE_QUORUM
 from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.placement.fit import Doubt, doubt_findings
@@ -66,7 +67,7 @@ def simulate_scenario(
     """
     members = membership(facts)
     current = simulated = ha_model_for_forecast(facts)
-    if facts.responding_nodes and (current.resources is None or current.available_nodes is None):
+    if facts.responding_nodes and (not current.resources.is_read or not current.available_nodes.is_read):
         require_read(facts, "ha.files", "quorum", "members")
         raise Refused("the HA resources or the HA node states could not be read")
     aliases = {node.pve_name: node.name for node in facts.nodes}
@@ -143,7 +144,7 @@ def _guest_outcomes(
             sid=sid_of(guest),
             vmid=guest.vmid,
             name=guest.name or "",
-            under_ha=sid_of(guest) in (ha.resources or {}),
+            under_ha=sid_of(guest) in ha.resources.or_else({}),
             source=fate.source,
             target=fate.target or None,
             fate=fate.kind,
@@ -184,7 +185,7 @@ def _node_outcomes(
     known = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
     running = {sid for sid, guest in known.items() if guest.state is GuestState.RUNNING}
     before = Counter(known[sid].node for sid in running)
-    memory = {node.name: node.room.machinery.value for node in facts.responding_nodes if node.room}
+    memory = {node.name: node[ROOM].machinery.or_none for node in facts.responding_nodes if node.has(ROOM)}
     arrivals: Counter[str] = Counter()
     departures: Counter[str] = Counter()
     arriving: Counter[str] = Counter()
@@ -197,7 +198,7 @@ def _node_outcomes(
         if fate.sid in running and fate.target != fate.source:
             departures[fate.source] += 1
             leaving[fate.source] += guest_memory
-    for node in sorted((ha.available_nodes or frozenset()) - unavailable):
+    for node in sorted(ha.available_nodes.or_else(frozenset()) - unavailable):
         machinery = memory.get(node)
         yield NodeForecast(
             name=node,

@@ -75,7 +75,7 @@ def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
         elif not known.met:
             message = f"it is unknown whether the Ceph services on {node} can be stopped safely"
             yield CEPH_STATUS_UNKNOWN.finding(node, message, [ceph_faults.describe_silence(facts) or known.why])
-    dump = ceph_health.status_and_osd_map(facts)[1].value
+    dump = ceph_health.status_and_osd_map(facts)[1].or_none
     if dump and not set(ceph_health.osd_hosts(facts).values()).isdisjoint(nodes):
         for pool in (pool for pool in dump.pools if (pool.size, pool.min_size) == (2, 1)):
             message = f"Ceph pool {pool.name} (size 2, min_size 1) runs on a single replica while a node is down"
@@ -99,7 +99,7 @@ def recovery_findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Fin
 
 def _recovery_obstacles(facts: ClusterFacts, first: str) -> Iterator[str]:
     seen_status, seen_dump = ceph_health.status_and_osd_map(facts)
-    status, dump = seen_status.value, seen_dump.value
+    status, dump = seen_status.or_none, seen_dump.or_none
     if status is None or dump is None:
         return
     returning = [node for node in ceph_faults.down_monitors(facts, status).values() if node == first]
@@ -255,7 +255,7 @@ def recovery_steps(
 def ceph_has_recovered(facts: ClusterFacts, *, following: tuple[str, str] | None) -> Verdict:
     """Check that Ceph has recovered all data, or that the next node has already gone down."""
     if following is not None:
-        seen = next((node.machine.value for node in facts.responding_nodes if node.name == following[0]), None)
+        seen = next((node.machine.or_none for node in facts.responding_nodes if node.name == following[0]), None)
         if seen is None or seen.boot_id != following[1]:
             return MET
     return ceph_health.all_pgs_clean(facts)

@@ -11,7 +11,7 @@ from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, blocked, failed_permanently, first_unmet, unmet
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.steps import gates
@@ -41,7 +41,7 @@ def crm_stays_idle(facts: ClusterFacts) -> bool:
 
 
 def _is_ha_unused(view: HaModel) -> bool:
-    known = view.resources is not None and view.manager is not None
+    known = view.resources.is_read and view.manager is not None
     return known and not (view.has_resources or view.has_active_master)
 
 
@@ -111,7 +111,7 @@ def _without_target(facts: ClusterFacts, view: HaModel, node: str, active: Seque
 
 def _migration_tasks(facts: ClusterFacts, service: ServiceStatus) -> tuple[list[GuestTask], float]:
     """Return the resource's migration tasks on its node, oldest first, and that node's clock. Empty if not read."""
-    recent = node_value(facts, service.node, GUEST_TASKS)
+    recent = facts.node(service.node)[GUEST_TASKS].or_none
     if recent is None:
         return [], 0.0
     vmid = int(service.sid.partition(":")[2])

@@ -120,7 +120,7 @@ def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Drain
 def fails_back(view: HaModel) -> frozenset[str]:
     """Return the HA resources that return to a node after its maintenance. A group overrides the resource's option."""
     by_group = placement_constraints(view).failback
-    resources = (view.resources or {}).items()
+    resources = view.resources.or_else({}).items()
     return frozenset(sid for sid, resource in resources if by_group.get(sid, resource.failback is not False))
 
 
@@ -243,7 +243,7 @@ def findings_in_turn(
         pairs.update((node, move.target) for move in moves)
     yield from transfer_findings(facts, pairs)
     # HA chooses the targets of its guests, so every node counts.
-    leaving = [vmid for vmid, owner in (guest_owners(facts) or {}).items() if owner in nodes]
+    leaving = [vmid for vmid, owner in guest_owners(facts).or_else({}).items() if owner in nodes]
     yield from stale_import_findings(facts, ((node.name, vmid) for node in facts.responding_nodes for vmid in leaving))
     yield from blocked_guests_findings(facts, partial(_verdicts_by_node, facts, nodes, idle), options, command)
 

@@ -181,7 +181,7 @@ def _judge(
 ) -> GuestVerdicts:
     """Return the verdicts. *stopped* holds the HA guests that are shut down before HA moves the others, and why."""
     inventory, storages = guest_inventory(facts), cluster_storages(facts)
-    if not inventory.known or storages is None or ha.resources is None or ha.available_nodes is None:
+    if not inventory.known or storages is None or not ha.resources.is_read or not ha.available_nodes.is_read:
         raise Refused(
             f"cannot plan the drain of {node}: the guest list, storage.cfg or the HA status could not be read"
         )
@@ -198,7 +198,7 @@ def _judge(
         for guest in moved
         if sid_of(guest) in ha.services
     }
-    managed = {guest.vmid: ha.resources[sid_of(guest)] for guest in own if sid_of(guest) in ha.resources}
+    managed = {guest.vmid: ha.resources.value[sid_of(guest)] for guest in own if sid_of(guest) in ha.resources.value}
     managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
     running = [guest for guest in own if guest.state is not GuestState.STOPPED]
     projected = replace(ha, services={**ha.services, **services})
@@ -393,13 +393,13 @@ def forecast_drain(
     """Predict what HA does with its guests once *node* is in maintenance and the guests in *stopped* are off."""
     resources = {
         name: replace(resource, state=STOPPED) if name in stopped else resource
-        for name, resource in (ha.resources or {}).items()
+        for name, resource in ha.resources.or_else({}).items()
     }
     by_load = ha.files is not None and ha.files.options.scheduling not in (BASIC, STATIC)
-    view = replace(with_static_scheduler(ha) if by_load else ha, resources=resources)
+    view = replace(with_static_scheduler(ha) if by_load else ha, resources=ha.resources.with_value(resources))
     found = dict(estimate_placement(facts, view, drained=frozenset({node})).outcomes)
     rules_of: dict[str, list[str]] = defaultdict(list)
-    for rule in ha.rules or ():
+    for rule in ha.rules.or_else(()):
         for name in () if rule.disabled else rule.resources:
             rules_of[name].append(rule.id)
     for name, outcome in found.items():

@@ -59,7 +59,7 @@ def findings(
     else:
         yield from dict.fromkeys(finding for node in nodes for finding in votes.corosync_stop_findings(facts, node))
     for node in (member for member in facts.responding_nodes if member.name in nodes):
-        if node.machine.value and node.machine.value.hostname == here:
+        if node.machine.or_none and node.machine.value.hostname == here:
             yield RUNNING_ON_TARGET_NODE.finding(
                 node.name, f"cannot shut down {node.name}: this command is running on it"
             )
@@ -87,7 +87,7 @@ def cluster_can_spare(facts: ClusterFacts, *, node: str, accepted: Sequence[str]
 def has_rebooted(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
     """Check that the node's boot ID is no longer *since*."""
     seen = facts.find_node(node)
-    machine = seen.machine.value if seen else None
+    machine = seen.machine.or_none if seen else None
     if machine is None:
         return unmet(f"{node} is unreachable")
     return MET if machine.boot_id != since else unmet(f"{node} has not rebooted yet")

@@ -81,7 +81,7 @@ def maintenance_step(premise: DrainPlan, *, ended_by: ActionStep | None = None) 
 
 def no_stale_import_on_targets(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check every node to which HA could migrate a guest of *node*. In a rolling run, the plan may be hours old."""
-    leaving = [vmid for vmid, owner in (gates.guest_owners(facts) or {}).items() if owner == node]
+    leaving = [vmid for vmid, owner in gates.guest_owners(facts).or_else({}).items() if owner == node]
     targets = (member.name for member in gates.quorate_nodes(facts) if member.name != node)
     return no_stale_import(facts, places=((target, vmid) for target in targets for vmid in leaving))
 

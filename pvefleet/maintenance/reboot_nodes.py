@@ -260,7 +260,7 @@ class Reboot(Procedure[Premise]):
         return [node for node in self.nodes if self.if_needed and update_need.is_idle(facts, node, update=self.update)]
 
     def _runs_on(self, facts: ClusterFacts, node: str) -> bool:
-        machine = next((member.machine.value for member in facts.responding_nodes if member.name == node), None)
+        machine = next((member.machine.or_none for member in facts.responding_nodes if member.name == node), None)
         return next_boot.runs_on_or_through(facts, node) or (machine is not None and machine.hostname == self.here)
 
     def _drain_steps(self, turn: Turn, end_maintenance: ActionStep | None) -> Iterator[Step]:
@@ -431,7 +431,7 @@ def _with_lists(facts: ClusterFacts, turn: Turn) -> Turn:
 def turn_of(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Turn:
     """Return the turn of *node*: its drain plan, and the boot ID by which its reboot is recognized."""
     found = plan_drain(facts, node, verdicts)
-    machine = next((member.machine.value for member in facts.responding_nodes if member.name == node), None)
+    machine = next((member.machine.or_none for member in facts.responding_nodes if member.name == node), None)
     if machine is None:
         raise Refused(f"the boot ID of {node} could not be read")
     return Turn(found, machine.boot_id, checks.in_maintenance(facts, node=node).met, blocked=bool(verdicts.blocked))

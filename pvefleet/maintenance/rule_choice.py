@@ -75,7 +75,7 @@ def _can_be_suspended(view: HaModel, rule: Constraint) -> bool:
     if rule.kind is RuleKind.GROUP:
         return rule.strict and bool(majors) and max(majors) < FIRST_VERSION_WITH_RULES
     blocks = rule.kind is RuleKind.NODE_AFFINITY or (rule.kind is RuleKind.RESOURCE_AFFINITY and rule.positive is False)
-    return blocks and bool(view.all_support_rules) and not view.groups
+    return blocks and bool(view.all_support_rules) and not view.groups.or_none
 
 
 def _protects_guests(facts: ClusterFacts, view: HaModel, rule: Constraint, vmids: frozenset[int]) -> bool:

@@ -179,7 +179,7 @@ def _has_been_suspended(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
 def _has_been_restored(facts: ClusterFacts, *, rule: SuspendedRule, pve_name: str) -> Verdict:
     """Check that the rule is in force without a marker, unless it was removed, or suspended for another node since."""
     view = build_ha_model(facts)
-    if (view.groups if rule.is_group else view.rules) is None:
+    if (view.groups.or_none if rule.is_group else view.rules.or_none) is None:
         return unmet("the HA configuration could not be read")
     current = _configured(view, rule)
     if current is None:
@@ -193,7 +193,7 @@ def _guests_are_placed(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
     """Check that HA is not moving any of the rule's guests, and is not about to."""
     view = build_ha_model(facts)
     current = _configured(view, rule)
-    if (view.groups if rule.is_group else view.rules) is None or view.manager is None:
+    if (view.groups.or_none if rule.is_group else view.rules.or_none) is None or view.manager is None:
         return unmet("the HA configuration or the CRM status could not be read")
     moves_guests = view.has_active_master and not view.manager.disarm
     outcomes = estimate_placement(facts, view).outcomes if moves_guests else {}

@@ -133,7 +133,7 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> ActionStep:
 
 def _runs_only_on_its_owner(facts: ClusterFacts, *, guest: StoppedGuest) -> Verdict:
     """Check that no other node runs an HA guest. HA starts it on its owner, which may have changed since the drain."""
-    owners = gates.guest_owners(facts)
+    owners = gates.guest_owners(facts).or_none
     if owners is None:
         return gates.OWNERS_DISAGREE
     if guest.vmid not in owners:
@@ -186,7 +186,7 @@ def _holds_or_stopped(facts: ClusterFacts, *, checks: tuple[Check, ...], sid: st
 
 def _requested_state(facts: ClusterFacts, sid: str) -> str | None:
     """Return the requested state of an HA resource; None if it was not read or is no longer configured."""
-    resource = (build_ha_model(facts).resources or {}).get(sid)
+    resource = build_ha_model(facts).resources.or_else({}).get(sid)
     return settings_of(resource).state if resource else None
 
 

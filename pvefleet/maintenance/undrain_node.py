@@ -128,7 +128,7 @@ class Undrain(Procedure[UndrainPlan]):
         yield from transfer_findings(facts, ((source, self.node) for source in sources))
         yield from doubt_findings(outlook.plan.doubts)
         vmids = [guest.vmid for guest in outlook.plan.migrations] + [guest.vmid for guest in outlook.by_ha]
-        vmids += (vmid for vmid, owner in (gates.guest_owners(facts) or {}).items() if owner == self.node)
+        vmids += (vmid for vmid, owner in gates.guest_owners(facts).or_else({}).items() if owner == self.node)
         yield from pending_imports.stale_import_findings(facts, ((self.node, vmid) for vmid in vmids))
 
     def plan_details(self, premise: UndrainPlan | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
@@ -151,14 +151,16 @@ class Undrain(Procedure[UndrainPlan]):
         if not (member := gates.has_quorum(facts, node=self.node)).met:
             raise Refused(member.why, hint=suggest(f"{PROGRAM} cluster.status"))
         inventory, view = guest_inventory(facts), build_ha_model(facts)
-        if not inventory.known or view.resources is None:
+        if not inventory.known or not view.resources.is_read:
             raise Refused(
                 "the guest list or the HA configuration could not be read", hint=suggest(f"{PROGRAM} cluster.status")
             )
         outlook = self._outlook(facts)
         going = outlook.plan.migrations
         # A drain that failed midway may have left an HA resource ignored, and the guest may have moved since.
-        ignored = {resource.vmid for resource in view.resources.values() if resource.state == resource_steps.IGNORED}
+        ignored = {
+            resource.vmid for resource in view.resources.value.values() if resource.state == resource_steps.IGNORED
+        }
         owned = {guest.vmid for guest in inventory.guests if guest.node == self.node}
         stopped = (guest for guest in self.stopped if not site_held_for(facts, guest.vmid))
         starts = tuple(guest for guest in stopped if guest.vmid in owned or (guest.ha and guest.vmid in ignored))
@@ -303,7 +305,7 @@ def _has_left_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def _can_still_return(facts: ClusterFacts, *, node: str, promises: tuple[GuestPromise, ...]) -> Verdict:
     """Check that HA has been asked for what *promises* need. After a refused step it has not, and waiting is futile."""
-    resources = build_ha_model(facts).resources or {}
+    resources = build_ha_model(facts).resources.or_else({})
     not_requested = any(
         promise.running and promise.sid in resources and resources[promise.sid].state in ("stopped", "disabled")
         for promise in promises

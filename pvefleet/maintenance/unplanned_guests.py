@@ -33,7 +33,7 @@ def nothing_runs(facts: ClusterFacts, *, node: str, targets: Sequence[Collection
             advice is to shut the guest down.
     """
     seen, processes = facts.responding_node(node), guest_processes(facts, node)
-    tasks = seen.marks.tasks.value if seen and seen.marks else None
+    tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
     if processes is None or tasks is None:
         return unmet(f"the running guests and tasks on {node} could not be read")
     if staying := _staying_guests(facts, node):
@@ -61,14 +61,14 @@ def _describe(node: str, vmids: Sequence[int]) -> str:
 def _staying_guests(facts: ClusterFacts, node: str) -> tuple[int, ...]:
     """Return the running guests of *node* that are known to have no task, and that HA is not going to move."""
     seen, processes, ha = facts.responding_node(node), guest_processes(facts, node), build_ha_model(facts)
-    tasks = seen.marks.tasks.value if seen and seen.marks else None
+    tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
     if processes is None or tasks is None or any(task.upid.type in _BULK_TASKS for task in tasks):
         return ()
-    if ha.manager is None or ha.resources is None:
+    if ha.manager is None or not ha.resources.is_read:
         return ()
     is_evacuating = node in ha.manager.maintenance_requested and not ha.manager.disarm
     in_error = {sid for sid, service in ha.services.items() if service.state == "error"}
-    movable = (resource for resource in ha.resources.values() if resource.state != "ignored")
+    movable = (resource for resource in ha.resources.value.values() if resource.state != "ignored")
     by_ha = {resource.vmid for resource in movable if is_evacuating and resource.sid not in in_error}
     return tuple(vmid for vmid in sorted(processes.running - by_ha) if not _has_task(facts, vmid))
 

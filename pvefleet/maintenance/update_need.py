@@ -20,7 +20,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.steps import DecisionStep, Step
 from pvefleet.facts.boot.next_boot import NEXT_BOOT, NextBoot
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE
 from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import REBOOT_NOT_NEEDED
@@ -33,13 +33,13 @@ _DECISION_TIMEOUT = 120.0
 
 def needs_reboot(facts: ClusterFacts, node: str) -> bool | None:
     """Return whether a reboot would change the kernel of *node*, or None if that is unknown."""
-    boot = node_value(facts, node, NEXT_BOOT)
+    boot = facts.node(node)[NEXT_BOOT].or_none
     return None if boot is None else boot.kernel != boot.running
 
 
 def needs_upgrade(facts: ClusterFacts, node: str) -> bool | None:
     """Return whether apt would change a package according to the current package lists, or None if that is unknown."""
-    state, upgrade = node_value(facts, node, PACKAGES), node_value(facts, node, UPGRADE)
+    state, upgrade = facts.node(node)[PACKAGES].or_none, facts.node(node)[UPGRADE].or_none
     if state is None or upgrade is None:
         return None
     return bool(state.half_done or upgrade.installs or upgrade.removals)
@@ -73,7 +73,7 @@ def restarts_corosync(facts: ClusterFacts, node: str) -> bool:
     """Return whether the pending upgrade of *node* includes corosync, whose package restarts it if it runs."""
     if is_standalone_host(facts):
         return False
-    upgrade = node_value(facts, node, UPGRADE)
+    upgrade = facts.node(node)[UPGRADE].or_none
     return upgrade is not None and any(package.name == "corosync" for package in upgrade.installs)
 
 
@@ -144,7 +144,7 @@ def _needs_no_drain(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def pending_packages(facts: ClusterFacts, node: str) -> NodePackages:
     """Return what an upgrade of *node* would change according to its current package lists."""
-    upgrade, boot = node_value(facts, node, UPGRADE), node_value(facts, node, NEXT_BOOT)
+    upgrade, boot = facts.node(node)[UPGRADE].or_none, facts.node(node)[NEXT_BOOT].or_none
     if upgrade is None or boot is None:
         boot = None
     else:
@@ -169,11 +169,11 @@ def package_results(outcome: Outcome[Any], since: Mapping[str, int]) -> Details:
 
 def _upgrade_result(facts: ClusterFacts, node: str, since: int) -> NodePackages:
     changes = _changes_made(facts, node, update_packages.upgrade_number(since))
-    return _node_packages(facts, node, changes, node_value(facts, node, UPGRADE), node_value(facts, node, NEXT_BOOT))
+    return _node_packages(facts, node, changes, facts.node(node)[UPGRADE].or_none, facts.node(node)[NEXT_BOOT].or_none)
 
 
 def _changes_made(facts: ClusterFacts, node: str, number: int) -> tuple[PackageChange, ...] | None:
-    state, record = node_value(facts, node, PACKAGES), node_value(facts, node, PACKAGE_CHANGES)
+    state, record = facts.node(node)[PACKAGES].or_none, facts.node(node)[PACKAGE_CHANGES].or_none
     if state is None or record is None:
         return None
     if record.number == number:
@@ -196,5 +196,5 @@ def _node_packages(
         held_back=None if upgrade is None else upgrade.held_back,
         needs_reboot=None if boot is None else boot.kernel != boot.running,
         kernel=boot.kernel if boot else "",
-        lists_age=node_value(facts, node, LISTS_AGE),
+        lists_age=facts.node(node)[LISTS_AGE].or_none,
     )

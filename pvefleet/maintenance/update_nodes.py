@@ -33,7 +33,7 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import OnResume, Step, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.host.packages import SERVICES
 from pvefleet.facts.pve.ha import HA
@@ -248,7 +248,7 @@ class Update(Procedure[UpdatePremise]):
 
 
 def _turn_of(facts: ClusterFacts, node: str) -> UpdateTurn:
-    lists, services = update_packages.apt_update_count(facts, node), node_value(facts, node, SERVICES)
+    lists, services = update_packages.apt_update_count(facts, node), facts.node(node)[SERVICES].or_none
     if lists is None or services is None:
         raise Refused(f"the {'package' if lists is None else 'service'} status of {node} could not be read")
     promises = guest_state.promise_unchanged(guest for guest in guest_inventory(facts).guests if guest.node == node)
@@ -281,15 +281,15 @@ def _corosync_would_restart(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def _no_task_runs(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that no task runs on *node*. A task that ends while pmxcfs restarts can leave its guest locked."""
-    marks = next((member.marks for member in facts.responding_nodes if member.name == node), None)
-    if marks is None or marks.tasks.value is None:
+    marks = next((member.get(GUEST_MARKS) for member in facts.responding_nodes if member.name == node), None)
+    if marks is None or not marks.tasks.is_read:
         return unmet(f"the running tasks on {node} could not be read")
     busy = [task.upid.type for task in marks.tasks.value if task.upid.type not in CONSOLE_TASKS]
     return unmet(f"a task is still running on {node}: {busy[0]}") if busy else MET
 
 
 def _services_are_active(facts: ClusterFacts, *, node: str, services: Sequence[str]) -> Verdict:
-    active = node_value(facts, node, SERVICES)
+    active = facts.node(node)[SERVICES].or_none
     if active is None:
         return unmet(f"the service status of {node} could not be read")
     down = [service for service in services if service not in active]

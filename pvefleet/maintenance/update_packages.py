@@ -23,7 +23,7 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Diagnosis
 from pvefleet.engine.transfer_watch import migrations_from
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
@@ -96,14 +96,14 @@ over
 
 def apt_update_count(facts: ClusterFacts, node: str) -> int | None:
     """Return how many times pvefleet has run ``apt-get update`` on *node*, or None if that was not read."""
-    state = node_value(facts, node, PACKAGES)
+    state = facts.node(node)[PACKAGES].or_none
     return state.lists_read if state else None
 
 
 def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
     """Yield what blocks the upgrades according to the current package lists, and the packages that would be removed."""
     for node in (member for member in facts.responding_nodes if member.name in nodes):
-        state, upgrade = node_value(facts, node.name, PACKAGES), node.upgrade.value if node.upgrade else None
+        state, upgrade = node[PACKAGES].or_none, node[UPGRADE_SECTION].or_none
         if state and state.half_done:
             yield PACKAGES_PARTLY_INSTALLED.finding(node.name, _partial_install_message(node.name, state))
         elif upgrade is None:
@@ -120,12 +120,12 @@ def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
 def upgrade_is_allowed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that no package is partially installed, and that Proxmox VE stays installed in its major release."""
     seen = facts.responding_node(node)
-    state = node_value(facts, node, PACKAGES)
+    state = facts.node(node)[PACKAGES].or_none
     if seen is None or state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.half_done:
         return failed_permanently(_repair_message(node, state))
-    upgrade = seen.upgrade.value if seen.upgrade else None
+    upgrade = seen[UPGRADE_SECTION].or_none
     if upgrade is None:
         return unmet(_unknown(seen))
     if _removes_proxmox(upgrade):
@@ -152,7 +152,7 @@ def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
 
 def is_upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Check that all packages were upgraded from the lists of update *number*, and none is partially installed."""
-    state = node_value(facts, node, PACKAGES)
+    state = facts.node(node)[PACKAGES].or_none
     if state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.upgraded >= number and not state.half_done:
@@ -177,7 +177,7 @@ def _apt_succeeded(facts: ClusterFacts, *, node: str, task: str, done: Check) ->
 def _upgrade_succeeded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Check that the upgrade has succeeded. If it left packages partially installed, also report the fix."""
     ended = _apt_succeeded(facts, node=node, task=UPGRADE, done=partial(is_upgraded, node=node, number=number))
-    state = node_value(facts, node, PACKAGES)
+    state = facts.node(node)[PACKAGES].or_none
     return (
         failed_permanently(f"{ended.why}; {_repair_message(node, state)}")
         if ended.final and state and state.half_done
@@ -188,7 +188,7 @@ def _upgrade_succeeded(facts: ClusterFacts, *, node: str, number: int) -> Verdic
 def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
     """Yield a line for each node on which locally modified configuration files were kept."""
     for node in nodes:
-        state = node_value(facts, node, PACKAGES)
+        state = facts.node(node)[PACKAGES].or_none
         if state is None:
             yield f"could not check which modified configuration files were kept on {node}; look for *.dpkg-dist files"
         elif state.kept:
@@ -303,7 +303,7 @@ def upgrade_step(
 
 def _partial_install_fix(facts: ClusterFacts, *, node: str) -> Fix:
     """Return the repair of an interrupted dpkg. Partially installed packages are normal while apt is running."""
-    state = node_value(facts, node, PACKAGES)
+    state = facts.node(node)[PACKAGES].or_none
     if state is None or not state.half_done or not detached_tasks.is_not_running(facts, node=node, task=UPGRADE).met:
         return ()
     return (native_step(f"Complete the installation on {node}", _REPAIR_COMMAND, node=node),)
@@ -361,7 +361,7 @@ def _repair_message(node: str, state: PackageState) -> str:
 
 
 def _unknown(node: NodeFacts) -> str:
-    problem = node.upgrade.problem if node.upgrade else None
+    problem = node[UPGRADE_SECTION].problem if node.has(UPGRADE_SECTION) else None
     return f"could not simulate the upgrade of {node.name}: {problem.message if problem else 'apt was not run'}"
 
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry, node_key
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.membership.preflight_records import Candidate
 
 NO_LINK = "none"
@@ -43,7 +44,7 @@ def select_candidates(
 
 def with_default_link(facts: ClusterFacts, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
     """Return *chosen* with a default link 0 for nodes without links: the node's resolved hostname, as in ``pvecm``."""
-    names = {node.name: node.preflight.names.value for node in facts.responding_nodes if node.preflight}
+    names = {node.name: node[PREFLIGHT].names.or_none for node in facts.responding_nodes if node.has(PREFLIGHT)}
     own_addresses = {name: resolved[0].addresses for name, resolved in names.items() if resolved}
     return tuple(
         replace(candidate, links=((0, own_addresses[candidate.name][0]),))
@@ -55,5 +56,5 @@ def with_default_link(facts: ClusterFacts, chosen: Sequence[Candidate]) -> tuple
 
 def founder_first(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> list[NodeEntry]:
     """Return *entries* with the nodes that have guests first. Only the node that creates a cluster keeps its guests."""
-    listings = {node.name: node.guests_owned.value for node in facts.responding_nodes}
+    listings = {node.name: node.guests_owned.or_none for node in facts.responding_nodes}
     return sorted(entries, key=lambda entry: not ((listing := listings.get(entry.name)) and listing.guests))

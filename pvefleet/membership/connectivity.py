@@ -17,6 +17,7 @@ from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.node import Node, Outcome
 from pvefleet.corosync.link_edit import link_port
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.membership.preflight_records import Candidate, LinkEnd, Pair, Pairs, Participant, Path
 from pvefleet.node_runtime.programs import python_program
 
@@ -207,8 +208,8 @@ def _offline_nodes(facts: ClusterFacts) -> frozenset[str]:
 
 
 def _ssh_trusted(source: NodeFacts, target: NodeFacts, pair: Pair) -> bool | None:
-    source_keys = source.preflight.keys.value if source.preflight else None
-    target_keys = target.preflight.keys.value if target.preflight else None
+    source_keys = source[PREFLIGHT].keys.or_none
+    target_keys = target[PREFLIGHT].keys.or_none
     if source_keys is None or target_keys is None:
         return None
     host = find_own_address(target, target.pve_name)

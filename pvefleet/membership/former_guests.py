@@ -63,14 +63,14 @@ class FormerGuest:
 
 def former_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFacts]) -> list[FormerGuest]:
     """Return the guests that any of the *members* assigns to *node*."""
-    lists = (member.guests_owned.value for member in members)
+    lists = (member.guests_owned.or_none for member in members)
     vmids = {guest.vmid for owned in lists if owned for guest in owned.guests if guest.node == node.pve_name}
     return [_check_disks(facts, node.name, vmid) for vmid in sorted(vmids)]
 
 
 def _check_disks(facts: ClusterFacts, node: str, vmid: int) -> FormerGuest:
     view = replication_view(facts)
-    conf, storages, owner = view.configs.get(vmid), view.storages, view.owners.get(node)
+    conf, storages, owner = view.configs.get(vmid), view.storages.or_none, view.owners.get(node)
     if conf is None or storages is None:
         return FormerGuest(vmid, Disks.NOT_CHECKED, "disks not checked: its configuration was not read")
     volumes = [volume for volume in local_disks(conf, storages) if not volume.key.startswith("unused")]
@@ -134,7 +134,7 @@ def former_guest_findings(facts: ClusterFacts, node: NodeFacts, members: Sequenc
         node.name,
         message,
         evidence,
-        fix=fix if node.replication else (),
+        fix=fix if node.has(REPLICATION) else (),
         affected=[guest.vmid for guest in guests],
         member=members[0].name,
         name=node.pve_name,
@@ -171,12 +171,14 @@ def _vmids(guests: Sequence[FormerGuest]) -> str:
 def inherited_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFacts]) -> InheritedGuests:
     """Sort the guests that *node* inherits by what they need after the join. Templates never run and are omitted."""
     view = replication_view(facts)
-    resources = (build_ha_model(facts).resources or {}).values()
+    resources = build_ha_model(facts).resources.or_else({}).values()
     managed = {resource.vmid for resource in resources if resource.state != "ignored"}
     onboot, others, unverified = list[int](), list[int](), list[int]()
     for guest in former_guests(facts, node, members):
-        conf, kind = view.configs.get(guest.vmid), (view.guests or {}).get(guest.vmid, ("", "qemu"))[1]
-        needs = needs_from_config(guest.vmid, kind, conf, view.storages) if conf and view.storages else None
+        conf, kind = view.configs.get(guest.vmid), view.guests.or_else({}).get(guest.vmid, ("", "qemu"))[1]
+        needs = (
+            needs_from_config(guest.vmid, kind, conf, view.storages.value) if conf and view.storages.or_none else None
+        )
         if needs and needs.template:
             continue
         if needs is None or guest.disks is not Disks.FOUND:

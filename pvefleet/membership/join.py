@@ -129,8 +129,8 @@ class JoinCluster(Procedure[JoinPremise]):
             raise Refused(
                 f"{sources} cannot reach the API of {seed.name} on TCP port 8006; use --transport ssh instead"
             )
-        seed_facts = seed.preflight
-        if seed_facts is None or seed_facts.keys.value is None or seed_facts.fingerprint.value is None:
+        seed_facts = seed.get(PREFLIGHT)
+        if seed_facts is None or not seed_facts.keys.is_read or not seed_facts.fingerprint.is_read:
             raise Refused(f"the SSH keys or the certificate fingerprint of {seed.name} could not be read")
         if self.fingerprint and self.fingerprint.upper() != seed_facts.fingerprint.value:
             raise Refused(
@@ -152,7 +152,7 @@ class JoinCluster(Procedure[JoinPremise]):
             timers=max_timers(
                 current_timers, derive_timeouts(configured_timers(record.conf, len(existing) + len(pending)))
             ),
-            quorate=bool(seed.quorum.value and seed.quorum.value.quorate),
+            quorate=bool(seed.quorum.or_none and seed.quorum.value.quorate),
         )
 
     def impact(self, premise: JoinPremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
@@ -188,7 +188,7 @@ class JoinCluster(Procedure[JoinPremise]):
         Among otherwise equal members, those in *unreached*, which a newcomer cannot reach, come last.
         """
         alive = [node for node in existing if node.responded and self.through in ("", node.name)]
-        alive.sort(key=lambda node: (not (node.quorum.value and node.quorum.value.quorate), node.name in unreached))
+        alive.sort(key=lambda node: (not (node.quorum.or_none and node.quorum.value.quorate), node.name in unreached))
         if not alive:
             if self.through and all(node.name != self.through for node in existing):
                 raise Refused(f"cannot join through {self.through}: that node is not a cluster member")
@@ -374,7 +374,7 @@ class JoinCluster(Procedure[JoinPremise]):
 
 
 def _newcomer(facts: ClusterFacts, candidate: Candidate, node: NodeFacts, members: Sequence[NodeFacts]) -> Newcomer:
-    keys = node.preflight.keys.value if node.preflight else None
+    keys = node[PREFLIGHT].keys.or_none
     if keys is None or not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
@@ -411,11 +411,11 @@ def _onboot_guests(premise: JoinPremise) -> list[int]:
 
 def _member_address(node: NodeFacts) -> str:
     """Return a member's address: its resolved hostname, or else the address of its first corosync link."""
-    member_list = node.members.value
+    member_list = node.members.or_none
     own_ip = (
         next((member.ip for member in member_list.nodes if member.name == node.pve_name), None) if member_list else None
     )
-    conf = node.conf_running_file.value
+    conf = node.conf_running_file.or_none
     links = next((entry.addresses for entry in conf.conf.nodes if entry.name == node.pve_name), ()) if conf else ()
     if own_ip is None and not links:
         raise Refused(f"could not determine the IP address of {node.name}")

@@ -18,6 +18,7 @@ from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.findings.joining import JOIN_WILL_RESUME, LOGIN_PUBLIC_KEY_UNKNOWN, ONLY_MEMBER_MAY_SELF_FENCE
 from pvefleet.membership import preflight, preflight_network, preflight_node, removal
 from pvefleet.membership.preflight_records import Candidate, Pairs, Standing
@@ -166,16 +167,16 @@ def join_has_settled(facts: ClusterFacts, *, node: str) -> Verdict:
 def has_outdated_conf(facts: ClusterFacts, *, node: str) -> bool:
     """Return whether corosync refuses to run on *node* because corosync.conf changed during the join."""
     node_facts = facts.node(node)
-    own_conf = node_facts.conf_running_file.value
+    own_conf = node_facts.conf_running_file.or_none
     newest = max(
         (
             peer.conf_running_file.value.conf.config_version
             for peer in facts.responding_nodes
-            if peer.conf_running_file.value
+            if peer.conf_running_file.or_none
         ),
         default=0,
     )
-    return own_conf is not None and node_facts.quorum.value is None and own_conf.conf.config_version < newest
+    return own_conf is not None and not node_facts.quorum.is_read and own_conf.conf.config_version < newest
 
 
 def is_full_member(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -197,9 +198,9 @@ def is_full_member(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def has_node_certificate(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that *node* has a node certificate. The join discards the old one along with the node's /etc/pve."""
-    preflight_facts = facts.node(node).preflight
+    preflight_facts = facts.node(node).get(PREFLIGHT)
     return (
-        MET if preflight_facts and preflight_facts.fingerprint.value else unmet(f"{node} has no node certificate yet")
+        MET if preflight_facts and preflight_facts.fingerprint.or_none else unmet(f"{node} has no node certificate yet")
     )
 
 
@@ -237,12 +238,12 @@ def is_working_member(facts: ClusterFacts, *, node: str) -> Verdict:
     Such a node is not a leftover of a failed join, whatever other problems the cluster has.
     """
     node_facts, peer = facts.node(node), membership(facts).by_name(node)
-    if peer is None or node_facts.quorum.value is None or not node_facts.quorum.value.quorate:
+    if peer is None or not node_facts.quorum.is_read or not node_facts.quorum.value.quorate:
         return unmet(f"{node} is not a quorate cluster member")
     missing_from = [
         viewer.name
         for viewer in restrict_to_nodelist(facts).responding_nodes
-        if (view := viewer.quorum.value)
+        if (view := viewer.quorum.or_none)
         and view.quorate
         and peer.nodeid not in {member.nodeid for member in view.members}
     ]
@@ -267,7 +268,7 @@ def members_see_each_other(facts: ClusterFacts, *, others: Collection[str]) -> V
     """Check that the previous members, *others*, all see each other, so that no other partition can be quorate."""
     ids = {peer.name: peer.nodeid for peer in membership(facts).peers}
     for name in others:
-        view = facts.node(name).quorum.value
+        view = facts.node(name).quorum.or_none
         if view is None:
             return unmet(f"corosync on {name} is not responding")
         missing = [other for other in others if ids.get(other) not in {member.nodeid for member in view.members}]
@@ -277,5 +278,5 @@ def members_see_each_other(facts: ClusterFacts, *, others: Collection[str]) -> V
 
 
 def _authorized_keys(facts: ClusterFacts, name: str) -> frozenset[str] | None:
-    preflight_facts = facts.node(name).preflight
-    return preflight_facts.keys.value.accepted if preflight_facts and preflight_facts.keys.value else None
+    preflight_facts = facts.node(name).get(PREFLIGHT)
+    return preflight_facts.keys.value.accepted if preflight_facts and preflight_facts.keys.or_none else None

@@ -9,7 +9,7 @@ from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.configs import ConfigFile
+from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.machine_states import is_onboot
 from pvefleet.facts.section import Reads
 from pvefleet.guests.backup import standby
@@ -23,7 +23,7 @@ READS: Reads = INSTANCE_READS | standby.READS
 
 def _own_files(facts: ClusterFacts, name: str) -> list[ConfigFile]:
     node = facts.node(name)
-    files = node.guests.files.value if node.guests else None
+    files = node[GUEST_CONFIGS].files.or_none
     return [file for file in files.files if file.node == node.pve_name] if files else []
 
 
@@ -54,7 +54,7 @@ def unsafe_onboot_guests(facts: ClusterFacts, name: str) -> tuple[int, ...]:
     guest that the cluster has deleted may have been restored under another VMID and with other MAC addresses.
     """
     node = facts.node(name)
-    owned = node.guests_owned.value.guests if node.guests_owned.value else ()
+    owned = node.guests_owned.value.guests if node.guests_owned.or_none else ()
     without_onboot = {file.vmid for file in _own_files(facts, name) if file.conf and not _has_onboot(file)}
     vmids = {guest.vmid for guest in owned if guest.node == node.pve_name} - without_onboot
     return tuple(sorted(vmids - _exclusive_guests(facts, name)))
@@ -68,7 +68,7 @@ def _exclusive_guests(facts: ClusterFacts, name: str) -> set[int]:
     """Return the guests that are known to exist only on the node *name*."""
     outside = hosts_outside_cluster(facts)
     members = (member for member in quorate_nodes(facts) if member.name != name and member.name not in outside)
-    owned = next((member.guests_owned.value for member in members if member.guests_owned.value), None)
+    owned = next((member.guests_owned.value for member in members if member.guests_owned.or_none), None)
     if owned is None or compare_with_config(facts).doubts or standby.unread_standbys(facts):
         return set()
     assigned = {guest.vmid for guest in owned.guests if guest.node == facts.node(name).pve_name}

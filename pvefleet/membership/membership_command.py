@@ -18,6 +18,7 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.evidence.command import parse_off_statements
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.membership.candidates import founder_first, select_candidates, with_default_link
@@ -117,7 +118,11 @@ def _login_key_on_workstation(entry: NodeEntry, facts: ClusterFacts) -> str:
         return public_key_of(entry.identity)
     # ssh-agent offers its keys in order, so the login used the first key that the node authorizes.
     node_keys = next(
-        (node.preflight.keys.value for node in facts.responding_nodes if node.name == entry.name and node.preflight),
+        (
+            node[PREFLIGHT].keys.or_none
+            for node in facts.responding_nodes
+            if node.name == entry.name and node.has(PREFLIGHT)
+        ),
         None,
     )
     offered = offered_public_keys(entry) if entry.openssh else agent_keys()
@@ -178,7 +183,7 @@ def _require_known_targets(fleet: Fleet) -> None:
         return
     facts = fleet.facts()
     members = {peer.name for peer in membership(facts).peers}
-    listings = [node.folders.value for node in facts.responding_nodes if node.folders and node.folders.value]
+    listings = [node.folders.value for node in facts.responding_nodes if node.folders and node.folders.or_none]
     directories = {name for listing in listings for name in listing}
     for name in unlisted:
         if name in members:

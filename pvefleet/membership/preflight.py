@@ -23,6 +23,7 @@ from pvefleet.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.quorum.corosync import ConfFile
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.findings.preflight import (
     ALREADY_A_MEMBER,
     CLUSTER_HAS_QDEVICE,
@@ -152,7 +153,7 @@ def _cluster_findings(
         # A join needs only the newcomer's links, so this is not a risk that the operator must accept.
         yield MEMBERS_LINK_DOWN.finding(down.subject, down.message, down.evidence)
     yield from _authkey_findings(cluster_facts)
-    files = {node.name: node.preflight.files.value for node in cluster_facts.responding_nodes if node.preflight}
+    files = {node.name: node[PREFLIGHT].files.or_none for node in cluster_facts.responding_nodes if node.has(PREFLIGHT)}
     if any(state.locked for state in files.values() if state):
         evidence = [f"lock found on {', '.join(name for name, state in files.items() if state and state.locked)}"]
         message = "corosync.conf is locked: another process is changing the nodelist"
@@ -165,7 +166,7 @@ def _quorum_findings(
     """Yield a finding if the members lack quorum between the nodelist change and the newcomer coming online."""
     main = membership(cluster_facts).main
     view = next(
-        (node.quorum.value for node in cluster_facts.responding_nodes if main and node.name in main.viewers), None
+        (node.quorum.or_none for node in cluster_facts.responding_nodes if main and node.name in main.viewers), None
     )
     if view is None:
         return
@@ -185,8 +186,8 @@ def _quorum_findings(
 
 
 def _authkey_findings(cluster_facts: ClusterFacts) -> Iterator[Finding]:
-    read = {node.name: node.preflight.authkey for node in cluster_facts.responding_nodes if node.preflight}
-    keys = {name: seen.value or "none" for name, seen in read.items() if seen.kind is not ProblemKind.TIMED_OUT}
+    read = {node.name: node[PREFLIGHT].authkey for node in cluster_facts.responding_nodes if node.has(PREFLIGHT)}
+    keys = {name: seen.or_none or "none" for name, seen in read.items() if seen.kind is not ProblemKind.TIMED_OUT}
     yield from authkey_findings(cluster_facts.cluster, keys)
 
 
@@ -248,7 +249,7 @@ def without_nodelist_entries(facts: ClusterFacts, names: Collection[str]) -> Clu
     votes = sum(node.votes for node in record.conf.nodes if node.name in removed)
 
     def conf(seen: Seen[ConfFile]) -> Seen[ConfFile]:
-        if seen.value is None:
+        if not seen.is_read:
             return seen
         nodelist = seen.value.conf.section("nodelist")
         staying = [
@@ -257,16 +258,16 @@ def without_nodelist_entries(facts: ClusterFacts, names: Collection[str]) -> Clu
             if not (isinstance(item, Section) and item.name == "node" and item.get("name") in removed)
         ]
         shorter = seen.value.conf.with_section(replace(nodelist, items=tuple(staying)))
-        return replace(seen, value=replace(seen.value, conf=shorter))
+        return seen.with_value(replace(seen.value, conf=shorter))
 
     def quorum(seen: Seen[QuorumStatus]) -> Seen[QuorumStatus]:
-        status = seen.value
+        status = seen.or_none
         if status is None:
             return seen
         expected = status.expected_votes - votes
         threshold = expected // 2 + 1
         quorate = status.quorate or status.total_votes >= threshold
-        return replace(seen, value=replace(status, expected_votes=expected, quorum=threshold, quorate=quorate))
+        return seen.with_value(replace(status, expected_votes=expected, quorum=threshold, quorate=quorate))
 
     nodes = (
         replace(

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.preflight import (
     API_PORT_CLOSED,
@@ -190,11 +191,11 @@ def _link_findings(
 def _hostname_findings(facts: ClusterFacts, pairs: Pairs, joiners: Collection[str]) -> Iterator[Finding]:
     """Yield a finding for each hostname that does not resolve to one of its node's own addresses on all nodes."""
     wrong: dict[str, list[str]] = defaultdict(list)
-    nodes = {node.name: node for node in facts.responding_nodes if node.preflight and node.preflight.interfaces.value}
+    nodes = {node.name: node for node in facts.responding_nodes if node[PREFLIGHT].interfaces.or_none}
     node_addresses = {
-        name: {entry.address for interface in node.preflight.interfaces.value or () for entry in interface.addresses}
+        name: {entry.address for interface in node[PREFLIGHT].interfaces.or_else(()) for entry in interface.addresses}
         for name, node in nodes.items()
-        if node.preflight
+        if node.has(PREFLIGHT)
     }
     for pair in pairs.all:
         valid = node_addresses.get(pair.target, set()) - node_addresses.get(pair.source, set())

@@ -15,7 +15,7 @@ from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.quorum.preflight import PreflightFacts
+from pvefleet.facts.quorum.preflight import PREFLIGHT, PreflightFacts
 from pvefleet.facts.storage.implied import IMPLIED
 from pvefleet.findings.health import NTP_NOT_SYNCHRONIZED
 from pvefleet.findings.joining import DO_NOT_DESTROY
@@ -55,32 +55,32 @@ def candidate_findings(
     Set *may_have_guests* for a founder or a returning member, both of which keep their guests.
     """
     node = facts.node(candidate.name)
-    if node.error is not None or node.preflight is None:
+    if node.error is not None or not node.has(PREFLIGHT):
         yield NODE_FACTS_UNREAD.finding(
             node.name, f"{node.name} could not be read", [node.error.message] if node.error else []
         )
         return
     unread = [
         f"{reading.source}: {reading.problem.message}"
-        for reading in _required_facts(node, node.preflight)
+        for reading in _required_facts(node, node[PREFLIGHT])
         if reading.problem
     ]
     if unread:
         message = f"some information that the pre-checks need could not be read from {node.name}"
         yield NODE_FACTS_UNREAD.finding(node.name, message, unread)
-    yield from _leftover_findings(facts, node, node.preflight)
+    yield from _leftover_findings(facts, node, node[PREFLIGHT])
     if not may_have_guests:
         yield from own_guest_findings(facts, node)
-    yield from _hostname_findings(node, node.preflight)
-    yield from _address_findings(candidate, node, node.preflight)
-    if node.preflight.synchronised.value is False:
+    yield from _hostname_findings(node, node[PREFLIGHT])
+    yield from _address_findings(candidate, node, node[PREFLIGHT])
+    if node[PREFLIGHT].synchronised.or_none is False:
         yield NTP_NOT_SYNCHRONIZED.finding(node.name, f"the clock of {node.name} is not synchronized by NTP")
-    free = node.preflight.free.value
+    free = node[PREFLIGHT].free.or_none
     if free is not None and free < MIN_FREE_BYTES:
         message = f"{node.name} has only {free // 2**20} MiB of free disk space for the pmxcfs database"
         yield LOW_SPACE_FOR_PMXCFS.finding(node.name, message)
     # A join that is still running has its own finding.
-    tasks = [task.upid for task in node.preflight.tasks.value or () if task.upid.type != "clusterjoin"]
+    tasks = [task.upid for task in node[PREFLIGHT].tasks.or_else(()) if task.upid.type != "clusterjoin"]
     if tasks:
         evidence = [f"{upid.type} {upid.id}".strip() for upid in tasks]
         yield TASKS_RUNNING.finding(node.name, f"Proxmox VE tasks are running on {node.name}", evidence)
@@ -94,15 +94,15 @@ def compatibility_findings(
     yield from _link_findings(node, joiner, links)
     yield from former_guest_findings(facts, node, members)
     yield from overwritten_data_findings(facts, node)
-    readable_members = [member for member in members if member.preflight is not None]
-    if node.preflight is None or not readable_members:
+    readable_members = [member for member in members if member.has(PREFLIGHT)]
+    if not node.has(PREFLIGHT) or not readable_members:
         return
     yield from _pve_version_findings(node, readable_members)
-    yield from _corosync_version_findings(node, node.preflight, readable_members)
+    yield from _corosync_version_findings(node, node[PREFLIGHT], readable_members)
     yield from _clock_findings(facts, node, readable_members)
-    yield from _replaced_config_findings(node, node.preflight, readable_members)
-    yield from _storage_findings(node, node.preflight, readable_members)
-    yield from _bridge_findings(node, node.preflight, readable_members)
+    yield from _replaced_config_findings(node, node[PREFLIGHT], readable_members)
+    yield from _storage_findings(node, node[PREFLIGHT], readable_members)
+    yield from _bridge_findings(node, node[PREFLIGHT], readable_members)
 
 
 def _required_facts(node: NodeFacts, preflight: PreflightFacts) -> tuple[Seen[Any], ...]:
@@ -118,15 +118,15 @@ def _leftover_findings(facts: ClusterFacts, node: NodeFacts, preflight: Prefligh
     if state is Standing.REMOVED:
         leftovers.append(f"corosync.conf of cluster {facts.cluster}, whose nodelist does not include {node.name}")
     if state in (Standing.ALONE, Standing.HALF_JOINED, Standing.REMOVED):
-        leftovers += ["/etc/corosync/authkey"] if preflight.authkey.value else []
-        leftovers += ["corosync is running"] if node.quorum.value else []
+        leftovers += ["/etc/corosync/authkey"] if preflight.authkey.or_none else []
+        leftovers += ["corosync is running"] if node.quorum.or_none else []
     if leftovers:
         yield CLUSTER_LEFTOVERS.finding(node.name, f"{node.name} has leftover cluster configuration", leftovers)
 
 
 def own_guest_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
     """Yield a finding if the joining *node* has guest configurations, including copies from a former cluster."""
-    guests = node.guests_owned.value.guests if node.guests_owned.value else ()
+    guests = node.guests_owned.value.guests if node.guests_owned.or_none else ()
     if guests:
         evidence = [f"{guest.vmid} ({guest.type}), /etc/pve/nodes/{guest.node}" for guest in guests]
         message = f"{node.name} has {count(len(guests), 'guest configuration')}, which a join would delete"
@@ -138,7 +138,7 @@ def own_guest_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding
 
 
 def _hostname_findings(node: NodeFacts, preflight: PreflightFacts) -> Iterator[Finding]:
-    if preflight.names.value is None or preflight.interfaces.value is None:
+    if not preflight.names.is_read or not preflight.interfaces.is_read:
         return
     hostname = preflight.names.value[0]
     loopback = any(address.is_loopback for text in hostname.addresses if (address := parse_address(text)))
@@ -153,7 +153,7 @@ def _address_findings(candidate: Candidate, node: NodeFacts, preflight: Prefligh
     if not candidate.links:
         message = f"no corosync link address is known for {candidate.name}"
         yield LINK_ADDRESS_INVALID.finding(candidate.name, message, node=candidate.name)
-    if preflight.interfaces.value is None:
+    if not preflight.interfaces.is_read:
         return
     for link, text in candidate.links:
         if find_own_address(node, text) is None:
@@ -186,8 +186,8 @@ def _link_findings(node: NodeFacts, joiner: Candidate, links: Links) -> Iterator
 
 
 def _pve_version_findings(node: NodeFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
-    by_name = {member.name: member.version.value.version for member in members if member.version.value}
-    own_version, member_versions = node.version.value.version if node.version.value else None, set(by_name.values())
+    by_name = {member.name: member.version.value.version for member in members if member.version.or_none}
+    own_version, member_versions = node.version.value.version if node.version.or_none else None, set(by_name.values())
     if own_version is None or not member_versions or member_versions == {own_version}:
         return
     evidence = [f"the cluster members run {', '.join(sorted(member_versions))}"]
@@ -201,10 +201,10 @@ def _pve_version_findings(node: NodeFacts, members: Sequence[NodeFacts]) -> Iter
 def _corosync_version_findings(
     node: NodeFacts, preflight: PreflightFacts, members: Sequence[NodeFacts]
 ) -> Iterator[Finding]:
-    versions = {member.name: member.preflight.corosync_version.value for member in members if member.preflight}
+    versions = {member.name: member[PREFLIGHT].corosync_version.or_none for member in members if member.has(PREFLIGHT)}
     by_name, own_version = (
         {name: version for name, version in versions.items() if version},
-        preflight.corosync_version.value,
+        preflight.corosync_version.or_none,
     )
     if own_version is not None and set(by_name.values()) - {own_version}:
         evidence = [f"the cluster members run {', '.join(sorted(set(by_name.values())))}"]
@@ -215,12 +215,12 @@ def _corosync_version_findings(
 
 def _clock_findings(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
     """Yield a finding if clocks differ. Each offset was measured in its own round trip, so the uncertainties add up."""
-    own_clock = node.machine.value
+    own_clock = node.machine.or_none
     offsets = [
         f"offset from {member.name}: {own_clock.clock_offset - member_clock.clock_offset:+.1f} s"
         for member in members
         if own_clock
-        and (member_clock := member.machine.value)
+        and (member_clock := member.machine.or_none)
         and abs(own_clock.clock_offset - member_clock.clock_offset)
         - own_clock.clock_uncertainty
         - member_clock.clock_uncertainty
@@ -233,9 +233,9 @@ def _clock_findings(facts: ClusterFacts, node: NodeFacts, members: Sequence[Node
 def _replaced_config_findings(
     node: NodeFacts, preflight: PreflightFacts, members: Sequence[NodeFacts]
 ) -> Iterator[Finding]:
-    lost = [f"/etc/pve/{name}" for name in preflight.files.value.configured] if preflight.files.value else []
+    lost = [f"/etc/pve/{name}" for name in preflight.files.value.configured] if preflight.files.or_none else []
     cluster_storages = {storage.id: storage for storage in _cluster_storages(members)}
-    for own_storage in preflight.storages.value or ():
+    for own_storage in preflight.storages.or_else(()):
         if own_storage == IMPLIED:
             continue
         if own_storage.id not in cluster_storages:
@@ -269,7 +269,7 @@ def _storage_definition(storage: Storage) -> dict[str, object]:
 
 def _storage_findings(node: NodeFacts, preflight: PreflightFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
     """Yield the cluster's local storages that *node* lacks, except disabled ones and those restricted to others."""
-    if preflight.storages.value is None:
+    if not preflight.storages.is_read:
         return
     own_storages = {own_storage.id: own_storage for own_storage in preflight.storages.value}
     places = {_storage_location(own_storage) for own_storage in own_storages.values()}
@@ -294,11 +294,9 @@ def _storage_findings(node: NodeFacts, preflight: PreflightFacts, members: Seque
 
 
 def _bridge_findings(node: NodeFacts, preflight: PreflightFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
-    if preflight.interfaces.value is None:
+    if not preflight.interfaces.is_read:
         return
-    member_bridges = [
-        _bridge_names(member.preflight) for member in members if member.preflight and member.preflight.interfaces.value
-    ]
+    member_bridges = [_bridge_names(member[PREFLIGHT]) for member in members if member[PREFLIGHT].interfaces.or_none]
     missing = sorted(set.intersection(*member_bridges) - _bridge_names(preflight)) if member_bridges else []
     if missing:
         message = f"{node.name} is missing a bridge that all cluster members have: {', '.join(missing)}"
@@ -306,11 +304,11 @@ def _bridge_findings(node: NodeFacts, preflight: PreflightFacts, members: Sequen
 
 
 def _bridge_names(preflight: PreflightFacts) -> set[str]:
-    return {interface.name for interface in preflight.interfaces.value or () if interface.kind == "bridge"}
+    return {interface.name for interface in preflight.interfaces.or_else(()) if interface.kind == "bridge"}
 
 
 def _cluster_storages(members: Sequence[NodeFacts]) -> tuple[Storage, ...]:
-    copies = (member.preflight.storages.value for member in members if member.preflight)
+    copies = (member[PREFLIGHT].storages.or_none for member in members if member.has(PREFLIGHT))
     return next((copy for copy in copies if copy is not None), ())
 
 

@@ -67,12 +67,12 @@ def _row(
 ) -> PreflightRow:
     state = node_standing(facts, node.name)
     listed = {entry.name: entry.addresses for entry in record.conf.nodes} if record else {}
-    owned, machine = node.guests_owned.value, node.machine.value
+    owned, machine = node.guests_owned.or_none, node.machine.or_none
     return PreflightRow(
         name=node.name,
         standing=state,
         comes=node.name in chosen and state not in (Standing.MEMBER, Standing.AWAY),
-        version=node.version.value.version if node.version.value else None,
+        version=node.version.value.version if node.version.or_none else None,
         clock_offset_seconds=machine.clock_offset if machine else None,
         addresses=tuple(
             LinkAddress(link, address) for link, address in listed.get(node.pve_name, chosen.get(node.name, ()))

@@ -105,10 +105,10 @@ def qdevice_report(facts: ClusterFacts) -> QdeviceReport:
 def _node_row(node: NodeFacts, qnetd_facts: QnetdFacts | None) -> QdeviceNodeRow:
     device, side = node.qdevice, qnetd_facts.side(node.name) if qnetd_facts else None
     state = (
-        device.value.state if device and device.value else device.problem.message if device and device.problem else ""
+        device.value.state if device and device.or_none else device.problem.message if device and device.problem else ""
     )
     local_member = (
-        next((member for member in node.quorum.value.members if member.local), None) if node.quorum.value else None
+        next((member for member in node.quorum.value.members if member.local), None) if node.quorum.or_none else None
     )
     return QdeviceNodeRow(
         node=node.name,

@@ -13,6 +13,8 @@ from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.quorum.qdevice import algorithm_suits_node_count, configured_qdevice_votes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.pve.mentions import MENTIONS
 
 
 def restrict_to_nodes(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
@@ -23,7 +25,7 @@ def restrict_to_nodes(facts: ClusterFacts, names: Collection[str]) -> ClusterFac
 def guests_owned_by(facts: ClusterFacts, pve_name: str) -> tuple[tuple[int, str], ...]:
     """Return the VMID and type of each guest whose configuration is in the node's directory."""
     quorate_first = sorted(facts.responding_nodes, key=lambda node: (not is_node_quorate(node), in_no_cluster(node)))
-    owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.value), None)
+    owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.or_none), None)
     return tuple((guest.vmid, guest.type) for guest in owned.guests if guest.node == pve_name) if owned else ()
 
 
@@ -31,7 +33,7 @@ def cluster_address(facts: ClusterFacts, name: str) -> str:
     """Return the address at which other nodes reach a node: from pmxcfs, or else its first link. Empty if unknown."""
     pve_name = next((node.pve_name for node in facts.nodes if node.name == name), name)
     for node in facts.responding_nodes:
-        known = node.members.value.nodes if node.members.value else ()
+        known = node.members.value.nodes if node.members.or_none else ()
         found = next((member.ip for member in known if member.name == pve_name and member.ip), None)
         if found:
             return found
@@ -41,7 +43,7 @@ def cluster_address(facts: ClusterFacts, name: str) -> str:
 
 def is_node_quorate(node: NodeFacts) -> bool:
     """Return whether the node reports itself as quorate."""
-    return bool(node.quorum.value and node.quorum.value.quorate)
+    return bool(node.quorum.or_none and node.quorum.value.quorate)
 
 
 def needs_shutdown(facts: ClusterFacts, leaving: Collection[str], *, dead: bool) -> bool:
@@ -88,7 +90,7 @@ def has_no_guests(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
     if owned:
         return unmet(f"{node} still owns guests: {', '.join(str(vmid) for vmid, _ in owned)}")
     node_facts = facts.find_node(node)
-    running = node_facts.guest_processes.value if node_facts and node_facts.guest_processes else None
+    running = node_facts[GUESTS].processes.or_none if node_facts else None
     vmids = sorted(running.with_process) if running else []
     return unmet(f"guests are still running on {node}: {', '.join(map(str, vmids))}") if vmids else MET
 
@@ -113,7 +115,7 @@ def is_removed_from_nodelist(facts: ClusterFacts, *, pve_name: str, staying: Col
     :func:`are_remaining_nodes_healthy` checks that the file is loaded.
     """
     for node in restrict_to_nodes(facts, staying).nodes:
-        file = node.conf_running_file.value
+        file = node.conf_running_file.or_none
         if file is None:
             return unmet(f"{node.conf_running_file.source} on {node.name} could not be read")
         if pve_name in {entry.name for entry in file.conf.nodes}:
@@ -161,7 +163,7 @@ def is_whole_cluster_online(facts: ClusterFacts, *, names: Collection[str]) -> V
 def is_qdevice_removed(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
     """Check that no remaining node has a QDevice in its corosync.conf."""
     for node in restrict_to_nodes(facts, staying).nodes:
-        file = node.conf_running_file.value
+        file = node.conf_running_file.or_none
         if file is None:
             return unmet(f"{node.conf_running_file.source} on {node.name} could not be read")
         if file.conf.qdevice is not None:
@@ -172,7 +174,9 @@ def is_qdevice_removed(facts: ClusterFacts, *, staying: Collection[str]) -> Verd
 def is_node_cleaned_up(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
     """Check that the node's SSH keys and directory are gone from /etc/pve. A directory that holds guests may stay."""
     searches = [
-        node.mentions.value for node in restrict_to_nodes(facts, staying).nodes if node.mentions and node.mentions.value
+        node[MENTIONS].references.value
+        for node in restrict_to_nodes(facts, staying).nodes
+        if node[MENTIONS].references.or_none
     ]
     if not searches:
         return unmet(f"could not search /etc/pve for references to {pve_name} on any remaining node")

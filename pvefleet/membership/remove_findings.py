@@ -18,6 +18,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.findings.expected import OFFLINE_NODE_NOT_CHECKED
 from pvefleet.findings.guests import GUESTS_OF_FORMER_NODE
 from pvefleet.findings.joining import NODE_SEPARATED
@@ -142,7 +143,7 @@ def _running_node_findings(facts: ClusterFacts, node: NodeFacts, *, provable: bo
         yield LEAVING_NODE_HAS_GUESTS.finding(node.name, empty.why, evidence, fix=NODE_SEPARATED.fix)
     elif not empty.met:
         yield LEAVING_NODE_HAS_GUESTS.finding(node.name, empty.why, fix=_DRAIN if provable else ())
-    services = node.ceph_services.value if node.ceph_services else None
+    services = node[MENTIONS].ceph_services.or_none
     if services:
         message = f"{node.name} runs Ceph services: {', '.join(services)}"
         yield CEPH_ON_LEAVING_NODE.finding(node.name, message, name=node.pve_name)
@@ -153,7 +154,7 @@ def _running_node_findings(facts: ClusterFacts, node: NodeFacts, *, provable: bo
 
 def _recovery_lines(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> Iterator[str]:
     """Yield lines that list which of a dead node's guests HA recovers and which need manual recovery."""
-    managed = build_ha_model(facts).resources
+    managed = build_ha_model(facts).resources.or_none
     if managed is None:
         yield "could not determine which of these guests are HA resources"
         return
@@ -169,9 +170,7 @@ def _recovery_lines(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> I
 def _ceph_findings(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if the cluster uses Ceph. The dead node cannot report its services, and Ceph is not queried."""
     name = node.pve_name
-    if not any(
-        peer.ceph_services and peer.ceph_services.value for peer in facts.responding_nodes if peer.name in staying
-    ):
+    if not any(peer[MENTIONS].ceph_services.or_none for peer in facts.responding_nodes if peer.name in staying):
         return
     commands = [
         f"ceph osd out $(ceph osd ls-tree {name})  # then wait for HEALTH_OK",

@@ -18,7 +18,10 @@ from pvefleet.core.formatting import count
 from pvefleet.core.node import VIA_LOCAL
 from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.findings.separation import (
     ALREADY_STANDALONE,
     ARMED_WITHOUT_QUORUM,
@@ -68,12 +71,7 @@ def reset_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
     *facts* must include GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
     """
     node = facts.node(name)
-    if (
-        not node.responded
-        or node.preflight is None
-        or node.preflight.files.value is None
-        or node.guests_owned.value is None
-    ):
+    if not node.responded or not node[PREFLIGHT].files.is_read or not node.guests_owned.is_read:
         unread = f"/etc/pve on {name}" if node.responded else name
         yield NODE_UNREAD.finding(name, f"{unread} could not be read")
         return
@@ -98,7 +96,7 @@ def reset_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
                 f"{name} is still in the corosync nodelist of cluster {facts.cluster}",
                 fix=_JOIN_AGAIN if is_separated else (),
             )
-    files = node.preflight.files.value.configured
+    files = node[PREFLIGHT].files.value.configured
     changed = [f"/etc/pve/{file} will be deleted" for file in DELETED_FILES if file in files]
     changed += [f"storage {storage} will be disabled" for storage in shared_storages(facts, name)]
     if changed:
@@ -129,7 +127,7 @@ def _last_config_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Find
 
 def _foreign_guests(node: NodeFacts) -> tuple[VmListEntry, ...]:
     """Return the guests of other nodes for which *node* has a configuration."""
-    owned = node.guests_owned.value
+    owned = node.guests_owned.or_none
     return tuple(guest for guest in owned.guests if guest.node != node.pve_name) if owned else ()
 
 
@@ -167,7 +165,7 @@ def _duplicate_guest_findings(facts: ClusterFacts, node: NodeFacts, *, is_separa
     if not no_guests.met:
         fix = tuple(shutdown_steps(node)) if is_separated else ()
         yield GUESTS_STILL_RUNNING.finding(node.name, no_guests.why, fix=fix)
-    owned = node.guests_owned.value.guests if node.guests_owned.value else ()
+    owned = node.guests_owned.value.guests if node.guests_owned.or_none else ()
     own_guests = [str(guest.vmid) for guest in owned if guest.node == node.pve_name]
     if own_guests:
         message = f"{node.name} keeps guest configurations that the cluster may also have: {', '.join(own_guests)}"
@@ -178,15 +176,15 @@ def _duplicate_guest_findings(facts: ClusterFacts, node: NodeFacts, *, is_separa
 def is_last_node(facts: ClusterFacts, name: str) -> bool:
     """Return whether the node is alone in its nodelist, so that no other node can share its guests or storages."""
     node = facts.node(name)
-    file = node.conf_cluster_file.value or node.conf_running_file.value
+    file = node.conf_cluster_file.or_none or node.conf_running_file.or_none
     record = cluster_conf(facts)
     return file is not None and len(file.conf.nodes) == 1 and (record is None or len(record.conf.nodes) == 1)
 
 
 def shared_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
     """Return the node's enabled storages that the rest of the cluster may also use."""
-    preflight_facts = facts.node(name).preflight
-    storages = preflight_facts.storages.value if preflight_facts and preflight_facts.storages.value else ()
+    preflight_facts = facts.node(name).get(PREFLIGHT)
+    storages = preflight_facts.storages.value if preflight_facts and preflight_facts.storages.or_none else ()
     return (
         ()
         if is_last_node(facts, name)
@@ -208,7 +206,7 @@ def is_isolated_local_node(facts: ClusterFacts, name: str) -> bool:
     if [(node.name, node.via) for node in facts.responding_nodes] != [(name, VIA_LOCAL)]:
         return False
     quorum = facts.node(name).quorum
-    if quorum.value is None:
+    if not quorum.is_read:
         return quorum.kind is ProblemKind.FAILED
     return not quorum.value.quorate and len(quorum.value.members) == 1
 
@@ -222,7 +220,7 @@ def is_safe_to_reset(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def no_guest_running(node: NodeFacts) -> Verdict:
     """Check that no guest is running on *node*. Fail if that is unknown."""
-    running = node.guest_processes.value if node.guest_processes else None
+    running = node[GUESTS].processes.or_none
     if running is None:
         return unmet(f"could not determine which guests are running on {node.name}")
     vmids = sorted(running.vms | running.containers)
@@ -232,34 +230,38 @@ def no_guest_running(node: NodeFacts) -> Verdict:
 def watchdog_released(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the LRM can be stopped. With an armed watchdog and no quorum, stopping it would fence the node."""
     node_facts = facts.node(node)
-    watchdog = node_facts.ha.watchdog.value if node_facts.ha else None
+    watchdog = node_facts[HA].watchdog.or_none
     if watchdog is None:
         return unmet(f"could not determine whether the HA watchdog of {node} is armed")
-    if not watchdog.armed or in_no_cluster(node_facts) or (node_facts.quorum.value and node_facts.quorum.value.quorate):
+    if (
+        not watchdog.armed
+        or in_no_cluster(node_facts)
+        or (node_facts.quorum.or_none and node_facts.quorum.value.quorate)
+    ):
         return MET
-    reason = "the node is not quorate" if node_facts.quorum.value else "the node's quorum status is unknown"
+    reason = "the node is not quorate" if node_facts.quorum.or_none else "the node's quorum status is unknown"
     return unmet(f"the HA watchdog of {node} is armed, and {reason}")
 
 
 def is_standalone(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that *node* is in no cluster, has no leftovers that would block a join, and has a writable /etc/pve."""
     node_facts = facts.node(node)
-    if not node_facts.responded or node_facts.preflight is None:
+    if not node_facts.responded or not node_facts.has(PREFLIGHT):
         return unmet(f"{node} could not be read: {node_facts.error.message if node_facts.error else 'no response'}")
     for label, file in (
         ("a corosync.conf", node_facts.conf_running_file),
         ("a corosync.conf", node_facts.conf_cluster_file),
-        ("/etc/corosync/authkey", node_facts.preflight.authkey),
+        ("/etc/corosync/authkey", node_facts[PREFLIGHT].authkey),
     ):
         if file.kind is not ProblemKind.ABSENT:
             still = f"{node} still has {label}"
             return unmet(f"could not determine whether {still}" if file.problem else still)
-    files = node_facts.preflight.files.value
+    files = node_facts[PREFLIGHT].files.or_none
     if files is None:
         return unmet(f"/etc/pve/nodes on {node} could not be read")
     if files.nodes != (node_facts.pve_name,):
         return unmet(f"/etc/pve/nodes on {node} still has the other nodes' directories")
-    state = node_facts.pmxcfs.value
+    state = node_facts.pmxcfs.or_none
     return MET if state is not None and state.writable else unmet(f"/etc/pve on {node} is not writable")
 
 

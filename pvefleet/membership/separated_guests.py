@@ -14,6 +14,8 @@ from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_st
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.findings.joining import DO_NOT_DESTROY
 from pvefleet.guests.outside_nodes import same_guest
 from pvefleet.membership.removal import guests_owned_by
@@ -21,13 +23,13 @@ from pvefleet.membership.removal import guests_owned_by
 
 def guest_confs(node: NodeFacts) -> dict[tuple[int, str], GuestConf | None]:
     """Return the guest configurations on *node* by VMID and type, with None for one that could not be parsed."""
-    files = node.guests.files.value if node.guests else None
+    files = node[GUEST_CONFIGS].files.or_none
     return {(file.vmid, file.type): file.conf for file in files.files} if files else {}
 
 
 def rejoin_steps(facts: ClusterFacts, node: NodeFacts) -> Iterator[NextStep]:
     """Yield how to clear the guest configurations from *node*, because ``pvecm add`` refuses a node that has any."""
-    guests = node.guests_owned.value.guests if node.guests_owned.value else ()
+    guests = node.guests_owned.value.guests if node.guests_owned.or_none else ()
     assigned, own_confs = set(guests_owned_by(facts, node.pve_name)), guest_confs(node)
     members = (member for member in facts.responding_nodes if member.name not in hosts_outside_cluster(facts))
     cluster_confs = {key: conf for member in members for key, conf in guest_confs(member).items()}
@@ -61,7 +63,7 @@ def rejoin_steps(facts: ClusterFacts, node: NodeFacts) -> Iterator[NextStep]:
 
 def shutdown_steps(node: NodeFacts) -> Iterator[NextStep]:
     """Yield how to shut down the guests of a separated *node*, which ``guest.shutdown`` skips."""
-    running = node.guest_processes.value if node.guest_processes else None
+    running = node[GUESTS].processes.or_none
     if running and (running.vms or running.containers):
         commands = [f"qm shutdown {vmid}" for vmid in sorted(running.vms)]
         commands += [f"pct shutdown {vmid}" for vmid in sorted(running.containers)]

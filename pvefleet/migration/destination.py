@@ -294,7 +294,7 @@ def _reasons(
         yield Doubt(guest.node, "the state of the guests", essential=True)
     else:
         running = guest.state is GuestState.RUNNING
-        if node.ha.resources is None:
+        if not node.ha.resources.is_read:
             yield Doubt(guest.node, "the HA resources", essential=True)
         elif not by_ha and why_left_to_ha(guest, node.ha)[0]:
             command = f"{PROGRAM} ha.migrate {guest.vmid} {target.name}"
@@ -461,8 +461,8 @@ def _recovery_obstacles(
 
 def free_space(facts: ClusterFacts, node: str) -> dict[str, int]:
     """Return the free bytes of each active storage of *node*."""
-    room = next((member.room for member in facts.responding_nodes if member.name == node), None)
-    found = room.storages.value if room else None
+    room = next((member.get(ROOM) for member in facts.responding_nodes if member.name == node), None)
+    found = room.storages.or_none if room else None
     return {storage.name: storage.available * 1024 for storage in found or () if storage.status == "active"}
 
 

@@ -47,7 +47,7 @@ class DiscardFailback(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         inventory, status = guest_inventory(facts), suggest(f"{PROGRAM} cluster.status")
-        if owed.recorded_starts(facts) is None or not inventory.known:
+        if not owed.recorded_starts(facts).is_read or not inventory.known:
             raise Refused("no node returned the guests with their recorded failovers", hint=status)
         homes, chosen = owed.owed_failbacks(facts), select(parse(self.guests), selector_scope(facts, inventory)).vmids
         vmids = tuple(sorted(vmid for vmid in chosen if homes.get(vmid) == self.to))
@@ -60,7 +60,7 @@ class DiscardFailback(Procedure[Premise]):
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         lines = [f"not moved back, and no longer reported: {format_vmids(premise.vmids)}"]
-        if stopped := [vmid for vmid in premise.vmids if vmid in (owed.owed_starts(facts) or ())]:
+        if stopped := [vmid for vmid in premise.vmids if vmid in owed.owed_starts(facts).or_else(())]:
             lines.append(f"the pending start is discarded too: {format_vmids(stopped)}")
         if restored := [vmid for vmid in premise.vmids if owed.left_volumes(facts, vmid, self.to)]:
             lines.append(f"guest.salvage no longer finds the old disks on {self.to}: {format_vmids(restored)}")

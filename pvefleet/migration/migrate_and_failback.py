@@ -491,7 +491,7 @@ class Failback(_MigrationProcedure):
     def premise(self, facts: ClusterFacts) -> Premise:
         premise = _MigrationProcedure.premise(self, facts)
         # The record of a guest that is still owed a start remains until that start.
-        recorded = owed.owed_failbacks(facts).keys() - (owed.owed_starts(facts) or {}).keys()
+        recorded = owed.owed_failbacks(facts).keys() - owed.owed_starts(facts).or_else({}).keys()
         return replace(premise, recorded=tuple(guest.vmid for guest in premise.trips if guest.vmid in recorded))
 
     def _plan(self, facts: ClusterFacts) -> MigrationPlan:

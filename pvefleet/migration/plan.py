@@ -158,7 +158,7 @@ class Placement:
 
 def _is_managed_by_ha(facts: ClusterFacts, guest: Guest) -> bool:
     ha = build_ha_model(facts)
-    return ha.resources is not None and bool(why_left_to_ha(guest, ha)[0])
+    return ha.resources.is_read and bool(why_left_to_ha(guest, ha)[0])
 
 
 def _relevant_doubts(placement: Placement, guest: Guest, nodes: Iterable[Destination]) -> tuple[Doubt, ...]:

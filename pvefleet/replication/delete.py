@@ -124,7 +124,7 @@ def _replica_outcome_finding(
     """Return the finding that describes what happens to the job's replica, with its volumes and their sizes."""
     target = effective_target(view, job)
     conf, pool = view.configs.get(job.guest), pool_of(facts, target)
-    volumes = replicated_datasets(job.guest, conf, view.storages) if conf and view.storages else {}
+    volumes = replicated_datasets(job.guest, conf, view.storages.value) if conf and view.storages.or_none else {}
     if pool is None or not volumes:
         evidence = [f"the guest's volumes on {target} could not be read"]
     elif unavailable := pool.unavailable(volumes.values()):

@@ -18,6 +18,7 @@ from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.replication import (
     GUEST_NOT_AT_JOB_SOURCE,
@@ -95,7 +96,7 @@ _KEEP_DISABLED = (
 
 def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationView) -> Iterator[Finding]:
     """Yield a finding if replication.cfg could not be read, or if its copies differ within a partition."""
-    readings = [(node.name, node.replication.jobs) for node in facts.responding_nodes if node.replication]
+    readings = [(node.name, node[REPLICATION].jobs) for node in facts.responding_nodes if node.has(REPLICATION)]
     if readings and view.file is None:
         evidence = [f"{name}: {jobs.problem.message}" for name, jobs in readings if jobs.problem]
         subject = facts.cluster or facts.here or "cluster"
@@ -105,7 +106,7 @@ def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationVie
     for partition in members.partitions:
         digests: dict[str, dict[str, str]] = defaultdict(dict)
         for name, jobs in readings:
-            if name in partition.viewers and jobs.value is not None:
+            if name in partition.viewers and jobs.is_read:
                 digests[jobs.value.digest][name] = f"{name} ({count(len(jobs.value.jobs), 'job')})"
         if len(digests) > 1:
             evidence = [f"identical on {', '.join(names.values())}" for names in digests.values()]
@@ -118,7 +119,7 @@ def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationVie
 def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the replication sources that could not be read, unless a pmxcfs finding already explains that."""
     for node in facts.responding_nodes:
-        replication = node.replication
+        replication = node.get(REPLICATION)
         if replication is None:
             continue
         sources: list[Seen[Any]] = [
@@ -142,7 +143,7 @@ def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
     """Yield the problems that are evident from replication.cfg and the guest list alone."""
     for job in view.jobs:
         node = view.node_of(job.guest) or None
-        if view.guests is not None and node is None:
+        if view.guests.is_read and node is None:
             message = f"replication job {job.id} belongs to guest {job.guest}, which does not exist"
             yield JOB_WITHOUT_GUEST.finding(job.id, message, [_config_line(job)])
             continue

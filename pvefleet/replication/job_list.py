@@ -29,7 +29,7 @@ def replication_list(facts: ClusterFacts) -> ReplicationListReport:
     jobs = []
     for job in view.jobs:
         schedule = try_parse_schedule(schedule_of(job))
-        node, kind = (view.guests or {}).get(job.guest, (None, None))
+        node, kind = view.guests.or_else({}).get(job.guest, (None, None))
         jobs.append(
             ConfiguredJob(
                 job=job.id,

@@ -58,7 +58,7 @@ def _log_row(view: ReplicationView, job: str, full_log: Sequence[str] | None, *,
     node, note = view.node_of(int(job.partition("-")[0])) or None, ""
     holders = _nodes_with_log(view, job)
     if not node:
-        note = "the guest list could not be read" if view.guests is None else "the guest does not exist"
+        note = "the guest list could not be read" if not view.guests.is_read else "the guest does not exist"
         node = next(iter(holders), None)
     owner = view.owners.get(node or "")
     if owner is None or owner.logs is None:

@@ -52,8 +52,8 @@ def why_job_cannot_run(view: ReplicationView, job: ReplicationJob, node: str | N
 
 
 def _row(view: ReplicationView, job: ReplicationJob) -> JobRow:
-    node, kind = (view.guests or {}).get(job.guest, (None, None))
-    orphan = view.guests is not None and node is None
+    node, kind = view.guests.or_else({}).get(job.guest, (None, None))
+    orphan = view.guests.is_read and node is None
     owner = view.owners.get(node) if node else None
     key = (job.guest, job.target)
     state = owner.states.get(key, _NEVER_TRIED) if owner and owner.states is not None else None
@@ -111,10 +111,10 @@ def _replica_timestamp(
     if state is not None and state.last_sync:
         return state.last_sync, owner
     conf, target = view.configs.get(job.guest), view.owners.get(job.target)
-    if conf is None or view.storages is None or target is None or target.replication_snapshots is None:
+    if conf is None or not view.storages.is_read or target is None or target.replication_snapshots is None:
         return None, owner
-    kind = (view.guests or {}).get(job.guest, ("", "qemu"))[1]
-    guest = needs_from_config(job.guest, kind, conf, view.storages)
+    kind = view.guests.or_else({}).get(job.guest, ("", "qemu"))[1]
+    guest = needs_from_config(job.guest, kind, conf, view.storages.value)
     held = [target.replication_snapshots.get(disk.dataset, frozenset()) for disk in guest.disks]
     latest = latest_common_snapshot(held)
     if latest is None or is_of_earlier_guest(guest, latest[0], now=target.clock):

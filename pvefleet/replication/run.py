@@ -21,7 +21,7 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, OnResume, Step, VerificationStep
 from pvefleet.engine.targets import job_targets
 from pvefleet.engine.transfer_watch import Transfers
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.host.services import UNIT_JOURNALS
@@ -126,7 +126,7 @@ class RunJob(Procedure[RunJobPremise]):
 
 def _scheduler_findings(facts: ClusterFacts, place: JobPlace) -> Iterator[Finding]:
     """Yield a finding if the scheduler is known to be stopped. ``pvesr schedule-now`` would succeed without effect."""
-    if _SCHEDULER in (node_value(facts, place.owner, UNIT_JOURNALS) or ()):
+    if _SCHEDULER in facts.node(place.owner)[UNIT_JOURNALS].or_else(()):
         message = f"replication job {place.job} cannot run: {_SCHEDULER} is not running on {place.owner}"
         start = native_step(f"Start the scheduler on {place.owner}", f"systemctl start {_SCHEDULER}", node=place.owner)
         yield JOB_CANNOT_RUN_NOW.finding(place.job, message, fix=(start,))

@@ -23,7 +23,9 @@ from pvefleet.cluster.unreplicated import power_on_findings
 from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.guests import GUESTS_SKIPPED_BY_UNKNOWN_TERM
 from pvefleet.findings.replication import (
     GUEST_NOT_AT_JOB_SOURCE,
@@ -73,7 +75,9 @@ def replication_findings(
     view = replication_view(facts)
     findings = _findings(facts, members, view, job_rows(view), rpo_seconds)
     explained = set(_CONSEQUENCES)
-    if all(node.replication.jobs.kind is ProblemKind.SKIPPED for node in facts.responding_nodes if node.replication):
+    if all(
+        node[REPLICATION].jobs.kind is ProblemKind.SKIPPED for node in facts.responding_nodes if node.has(REPLICATION)
+    ):
         explained.add(JOBS_UNKNOWN)
     held = _advice_for_held_jobs(facts)
     return tuple(
@@ -87,7 +91,7 @@ def replication_findings(
 
 def _advice_for_held_jobs(facts: ClusterFacts) -> dict[str, Fix]:
     """Return the fix of the hold for each job that a hold has disabled. Enabling such a job could delete a disk."""
-    holds, advice = held_guests(facts) or {}, dict[str, Fix]()
+    holds, advice = held_guests(facts).or_else({}), dict[str, Fix]()
     for finding in held_guest_findings(facts) if holds else ():
         for hold in (holds[vmid] for vmid in map(int, finding.affected) if vmid in holds):
             advice |= dict.fromkeys(() if hold.released else hold.replication_jobs, finding.advice)
@@ -153,7 +157,7 @@ def _findings(
     rpo_seconds: float | None,
     vmids: Collection[int] | None = None,
 ) -> tuple[Finding, ...]:
-    ha = build_ha_model(facts) if any(node.ha is not None for node in facts.responding_nodes) else None
+    ha = build_ha_model(facts) if any(node.has(HA) for node in facts.responding_nodes) else None
     power_on = tuple(power_on_findings(facts))
     explained = _explained_by_nodes(facts, view, power_on)
     unsalvaged = {

@@ -226,7 +226,7 @@ class EnableJob(_ChangeJob):
             job = replication_jobs.require_job(view, self.job)
             if job.disabled and (source := view.node_of(job.guest)):
                 place = JobPlace(job.id, source, effective_target(view, job))
-                if job.guest in (held_guests(facts) or ()):
+                if job.guest in held_guests(facts).or_else(()):
                     yield from filter(None, [data_finding(facts, compare_with_config(facts), job.guest)])
                 yield from overwrite_findings(facts, place)
                 yield from replica_fit_findings(facts, (), enabled=(place,))

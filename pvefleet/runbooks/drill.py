@@ -156,9 +156,9 @@ def unread_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each ZFS listing, backup listing and record of restore tests that could not be read."""
     for node in facts.responding_nodes:
         yield from unread_source_findings(node, pool_failures(node))
-        yield from unread_source_findings(node, (node.backups,) if node.backups else ())
+        yield from unread_source_findings(node, (node[BACKUPS],) if node.has(BACKUPS) else ())
         yield from unread_source_findings(node, (tests,) if (tests := node.get(RESTORE_TESTS)) else ())
-        if node.backups and node.backups.value and (unread_storages := ", ".join(node.backups.value.unread)):
+        if node[BACKUPS].or_none and (unread_storages := ", ".join(node[BACKUPS].value.unread)):
             message = f"{node.name} could not list the backups on storage {unread_storages}"
             yield kinds.BACKUPS_UNREAD.finding(node.name, message)
 
@@ -173,7 +173,7 @@ def _why_unpredictable(facts: ClusterFacts) -> str:
     files = {
         "corosync.conf": view.nodes,
         "replication.cfg": view.file,
-        "ha/resources.cfg": build_ha_model(facts).resources,
+        "ha/resources.cfg": build_ha_model(facts).resources.or_none,
     }
     return next((f"{name} could not be read" for name, content in files.items() if content is None), "")
 
@@ -264,7 +264,7 @@ def _without_times(view: ReplicationView, row: GuestDrill) -> GuestDrill:
 
 
 def _restored_row(facts: ClusterFacts, guest: Guest, source: BackupSource) -> GuestDrill:
-    obstacles, resources = tuple(restore_obstacles(facts, guest, source)), build_ha_model(facts).resources
+    obstacles, resources = tuple(restore_obstacles(facts, guest, source)), build_ha_model(facts).resources.or_none
     row = GuestDrill(guest.vmid, guest.name or "", guest.node, DrillMethod.BACKUP, obstacles=obstacles)
     if (backup := source.newest) is None:
         return row

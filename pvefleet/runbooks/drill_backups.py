@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import local_disks
-from pvefleet.facts.backup.backups import RestorePoint, Verification
+from pvefleet.facts.backup.backups import BACKUPS, RestorePoint, Verification
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.forecast import start_obstacles
 from pvefleet.guests.backup.backups import disks_outside_backup, job_coverage, newest_backups
@@ -59,7 +59,7 @@ def _listed_backups(facts: ClusterFacts, node: str, excluded: Collection[str]) -
 def _job_targets(facts: ClusterFacts, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
     others = [peer.name for peer in membership(facts).peers if peer.name != node]
     sources = {}
-    for storage in (replication_view(facts).storages or {}).values():
+    for storage in replication_view(facts).storages.or_else({}).values():
         readers = tuple(name for name in others if not storage.nodes or name in storage.nodes)
         if readers and is_shared(storage) and storage.id not in excluded:
             problem = f"backup storage {storage.id} is disabled" if storage.disabled else ""
@@ -74,8 +74,8 @@ def _job_targets(facts: ClusterFacts, node: str, excluded: Collection[str]) -> d
 def why_backups_are_unknown(facts: ClusterFacts, guest: Guest, loss: StorageLoss) -> tuple[str, ...]:
     """Return why a guest without a remaining backup is not known to be lost; empty if all backups were listed."""
     if not facts.is_config_only:
-        listings = (node.backups for node in facts.nodes if node.name != guest.node)
-        is_complete = all(listing and listing.value and not listing.value.unread for listing in listings)
+        listings = (node.get(BACKUPS) for node in facts.nodes if node.name != guest.node)
+        is_complete = all(listing and listing.or_none and not listing.value.unread for listing in listings)
         return () if is_complete else ("some backup storages could not be read",)
     # A manual backup may exist, or a directory that is copied elsewhere.
     coverage = job_coverage(facts)[guest.vmid]

@@ -86,7 +86,7 @@ def replication_fix(view: ReplicationView, vmid: int, reachable_node: str) -> tu
     The fix is empty if a replication job to that node can be created.
     """
     conf = view.configs.get(vmid)
-    volumes = replicated_volumes(vmid, conf, view.storages) if conf and view.storages else ()
+    volumes = replicated_volumes(vmid, conf, view.storages.value) if conf and view.storages.or_none else ()
     if not volumes or not all(volume.replicable and not volume.excluded for volume in volumes):
         return (
             remark("Replication cannot protect the guest as it is configured"),

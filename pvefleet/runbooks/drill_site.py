@@ -173,7 +173,7 @@ class _SiteDrill:
     def _check_listing(self, listing: ClusterFacts) -> bool:
         """Return whether all backups of the other cluster were listed, and add a finding for each gap."""
         storage = self.source.backups
-        values = (value for node in listing.responding_nodes if (value := node[RESTORE_POINTS].value))
+        values = (value for node in listing.responding_nodes if (value := node[RESTORE_POINTS].or_none))
         copies = (copy for value in values for copy in value.listings if copy.storage == storage)
         if any(copy.shared and copy.backups is not None for copy in copies):
             return True
@@ -203,7 +203,7 @@ class _SiteDrill:
     def _restored_row(self, backup: ChosenBackup, node: str, decision: Decision, *, start: bool) -> GuestDrill:
         vmid, obstacles = backup.vmid, self._check_content(backup)
         doubts = can_start(
-            needs_after_restore(backup, self._view.storages or {}), target_node(self._facts, node)
+            needs_after_restore(backup, self._view.storages.or_else({})), target_node(self._facts, node)
         ).doubts
         if problem := decision.start_problems.get(vmid):
             obstacles.append(f"not started: {problem}")
@@ -257,9 +257,9 @@ class _SiteDrill:
 
     def _shared_storage_findings(self) -> Iterator[Finding]:
         """Yield a finding for each enabled backup job of the standby that writes to the other cluster's backups."""
-        readers = [node for node in checks.cluster_nodes(self._facts) if node[BACKUP_JOBS].value is not None]
-        storages, theirs = self._view.storages or {}, self.source.backups
-        for job in (readers[0][BACKUP_JOBS].value if readers else None) or ():
+        readers = [node for node in checks.cluster_nodes(self._facts) if node[BACKUP_JOBS].is_read]
+        storages, theirs = self._view.storages.or_else({}), self.source.backups
+        for job in (readers[0][BACKUP_JOBS].or_none if readers else None) or ():
             if job.enabled and job.storage and _location(storages, job.storage) == _location(storages, theirs):
                 alias = "" if job.storage == theirs else f", under the name {theirs},"
                 message = (

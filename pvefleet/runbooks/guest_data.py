@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.backup.backups import newest_backups
 from pvefleet.guests.inventory import guest_inventory
 
@@ -27,7 +28,7 @@ def zfs_volumes(facts: ClusterFacts) -> Mapping[int, Sequence[tuple[str, str, st
     """Return the node, parent dataset and name of each volume by VMID, except base images, which clones refer to."""
     volumes: dict[int, list[tuple[str, str, str]]] = {}
     for node in facts.responding_nodes:
-        for dataset in (node.zfs.datasets.value or ()) if node.zfs else ():
+        for dataset in node[ZFS].datasets.or_else(()):
             if match := _GUEST_VOLUME.fullmatch(dataset.name):
                 volumes.setdefault(int(match["vmid"]), []).append((node.name, match["parent"], match["name"]))
     return volumes

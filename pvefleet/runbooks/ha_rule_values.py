@@ -39,11 +39,11 @@ def rules_using_node(ha: HaModel, node: str, pve_names: Mapping[str, str]) -> It
         suspend, restore = (option(nodes, node), option(nodes)) if len(nodes) > 1 else (off, on)
         return HaRuleValue(name, (*command, *suspend), (*command, *restore))
 
-    for group in (ha.groups or {}).values():
+    for group in ha.groups.or_else({}).values():
         if node in dict(group.nodes) and (len(group.nodes) > 1 or not group.nofailback):
             command = ("ha-manager", "groupset", group.name)
             yield value(group.name, command, group.nodes, ("--nofailback", "1"), ("--nofailback", "0"))
-    for rule in ha.rules or ():
+    for rule in ha.rules.or_else(()):
         if node in dict(rule.nodes) and not rule.disabled and rule.affinity != "negative":
             # Proxmox VE ignores --disable 0.
             set_rule = ("ha-manager", "rules", "set", "node-affinity", rule.id, *ha.resources_option(rule.id))
@@ -53,7 +53,7 @@ def rules_using_node(ha: HaModel, node: str, pve_names: Mapping[str, str]) -> It
 def kept_together(ha: HaModel) -> Mapping[str, frozenset[str]]:
     """Map each resource to those that HA keeps on the same node, including itself. HA merges overlapping rules."""
     together: dict[str, frozenset[str]] = {}
-    for rule in ha.rules or ():
+    for rule in ha.rules.or_else(()):
         if rule.type == "resource-affinity" and rule.affinity == "positive" and not rule.disabled:
             merged = frozenset(rule.resources).union(*{together[sid] for sid in rule.resources if sid in together})
             together |= dict.fromkeys(merged, merged)

@@ -52,7 +52,7 @@ class LabModel:
 def model_lab(facts: ClusterFacts) -> LabModel:
     """Return a lab that models the cluster with all nodes up. *facts* must have the sections that a runbook reads."""
     record, replication = newest_corosync_conf(facts), replication_view(facts)
-    if record is None or replication.storages is None:
+    if record is None or not replication.storages.is_read:
         message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
         raise Refused(message, hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"))
     pve_names = {node.name: node.pve_name for node in facts.nodes}
@@ -66,10 +66,12 @@ def model_lab(facts: ClusterFacts) -> LabModel:
         for guest in guest_inventory(facts).guests
         if guest.outside is None and guest.node in pve_names and guest.conf
     ]
-    storages = "".join(_storage_section(storage) for storage in replication.storages.values())
+    storages = "".join(_storage_section(storage) for storage in replication.storages.value.values())
     orders: list[LabRequest] = [("shell", first, "cat >/etc/pve/storage.cfg", storages)]
     orders += [("qdevice",)] if record.conf.qdevice else []
-    orders += [("shell", pve_names[guest.node], _create_guest_command(guest, replication.storages)) for guest in guests]
+    orders += [
+        ("shell", pve_names[guest.node], _create_guest_command(guest, replication.storages.value)) for guest in guests
+    ]
     owners = {guest.vmid: pve_names[guest.node] for guest in guests}
     for job in (
         job for job in replication.jobs if job.guest in owners and effective_target(replication, job) in pve_names
@@ -155,17 +157,17 @@ def _ha_files(ha: HaModel, pve_names: Mapping[str, str]) -> dict[str, str]:
         )
 
     def groups() -> Iterator[str]:
-        for group in (ha.groups or {}).values():
+        for group in ha.groups.or_else({}).values():
             flags = {"restricted": int(group.restricted), "nofailback": int(group.nofailback)}
             yield _section(f"group: {group.name}", {"nodes": nodes(group.nodes), **flags})
 
     def rules() -> Iterator[str]:
-        for rule in (rule for rule in ha.rules or () if not rule.disabled):
+        for rule in (rule for rule in ha.rules.or_else(()) if not rule.disabled):
             options = {"resources": ",".join(rule.resources), "nodes": nodes(rule.nodes), "affinity": rule.affinity}
             yield _section(f"{rule.type}: {rule.id}", {**options, "strict": 1 if rule.strict else None})
 
     def resources() -> Iterator[str]:
-        for resource in (ha.resources or {}).values():
+        for resource in ha.resources.or_else({}).values():
             failback = None if resource.failback is None else int(resource.failback)
             yield _section(
                 f"{resource.type}: {resource.vmid}",

@@ -152,9 +152,9 @@ def _items(text: str) -> tuple[str, ...]:
 
 def site_value(facts: ClusterFacts, table: Standby, entries: Sequence[NodeEntry]) -> SiteValue:
     """Return the cluster ``table.source``, whose nodes are *entries*. *facts* are those of this cluster."""
-    taken, held = recorded_guests(facts, table.source), held_guests(facts) or {}
+    taken, held = recorded_guests(facts, table.source), held_guests(facts).or_else({})
     running = other_site.SiteGuests(facts).by_vmid if taken else {}
-    records = other_site.takeover_records(facts) or {}
+    records = other_site.takeover_records(facts).or_else({})
     storages = {records[guest.vmid].backup.partition(":")[0] for guest in taken.values()}
     # A held guest has not run since its restore, or has been returned already. Its data is outdated in both cases.
     current = {

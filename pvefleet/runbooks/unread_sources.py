@@ -14,11 +14,19 @@ from typing import Any
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
+from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import NOT_KEPT, ProblemKind, Seen
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.storage.ceph import CEPH
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.runbooks import RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
 from pvefleet.guests.inventory import guest_inventory
@@ -62,10 +70,10 @@ def placement_failures(facts: ClusterFacts) -> Iterator[_Failure]:
             continue
         yield from _failed(node, (node.quorum, node.pmxcfs, node.guests_owned, node.version), _NO_ANSWER)
         if node.is_known_quorate:
-            pools = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
-            room = (node.room.machinery, node.room.storages, node.room.mappings) if node.room else ()
+            pools = (node[ZFS].datasets, node[ZFS].snapshots) if node.has(ZFS) else ()
+            room = (node[ROOM].machinery, node[ROOM].storages, node[ROOM].mappings) if node.has(ROOM) else ()
             yield from _failed(node, (*pools, *room))
-            yield from _failed(node, _observations(node.zfs, node.room), _NO_ANSWER)
+            yield from _failed(node, _observations(node.get(ZFS), node.get(ROOM)), _NO_ANSWER)
 
 
 def _used_names(runbook: Runbook, given: Collection[str]) -> set[str]:
@@ -133,8 +141,8 @@ def _on_any_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
 
 def _ha_file(name: str) -> _Failures:
     def source(node: NodeFacts) -> Seen[Any] | None:
-        files = node.ha.files if node.ha else None
-        return getattr(files.value, name) if files and files.value else files
+        files = node[HA].files if node.has(HA) else None
+        return getattr(files.value, name) if files and files.or_none else files
 
     return _on_any_node(source)
 
@@ -165,42 +173,42 @@ def _guest_states(facts: ClusterFacts) -> Iterator[_Failure]:
     owners = {guest.node for guest in guests if guest.state is GuestState.UNKNOWN and not guest.owner_down}
     for node in facts.nodes:
         if node.name in owners:
-            yield from _failed(node, (node.guests_here, node.guest_processes))
+            yield from _failed(node, (node[GUESTS].listed, node[GUESTS].processes))
 
 
 def _ceph_in_use(facts: ClusterFacts) -> Iterable[_Failure]:
-    daemons = (node.ceph.daemons.value for node in facts.responding_nodes if node.ceph)
+    daemons = (node[CEPH].daemons.or_none for node in facts.responding_nodes if node.has(CEPH))
     return () if any(node_daemons and node_daemons.osds for node_daemons in daemons) else _ceph_daemons(facts)
 
 
 def _ceph_tree(facts: ClusterFacts) -> Iterable[_Failure]:
     """Only the CRUSH map has the OSDs of an offline node. Without monitor quorum, a finding reports the silence."""
-    queried = [(node, node.ceph) for node in facts.responding_nodes if node.ceph and node.ceph.status]
-    if any(ceph.hosts and ceph.hosts.value is not None for _, ceph in queried):
+    queried = [(node, node[CEPH]) for node in facts.responding_nodes if node.has(CEPH) and node[CEPH].status]
+    if any(ceph.hosts and ceph.hosts.is_read for _, ceph in queried):
         return ()
     # Without /etc/pve, Ceph is not queried at all.
     unexplained = (
         (node, ceph.hosts)
         for node, ceph in queried
-        if ceph.status and (ceph.status.value or ceph.status.kind is ProblemKind.SKIPPED)
+        if ceph.status and (ceph.status.or_none or ceph.status.kind is ProblemKind.SKIPPED)
     )
     return [failure for node, hosts in unexplained for failure in _failed(node, (hosts,))][:1]
 
 
 def _backups(facts: ClusterFacts) -> Iterator[_Failure]:
     for node in facts.responding_nodes:
-        yield from _failed(node, (node.backups,))
-        for storage in node.backups.value.unread if node.backups and node.backups.value else ():
+        yield from _failed(node, (node.get(BACKUPS),))
+        for storage in node[BACKUPS].value.unread if node[BACKUPS].or_none else ():
             yield node.name, f"cannot list the backups on storage {storage} from {node.name}"
 
 
 def _job_states(facts: ClusterFacts) -> Iterator[_Failure]:
     for node in facts.responding_nodes:
-        if node.replication:
-            yield from _failed(node, (node.replication.states, node.replication.held))
+        if node.has(REPLICATION):
+            yield from _failed(node, (node[REPLICATION].states, node[REPLICATION].held))
 
 
-_ceph_daemons = _on_every_node(lambda node: node.ceph.daemons if node.ceph else None)
+_ceph_daemons = _on_every_node(lambda node: node[CEPH].daemons if node.has(CEPH) else None)
 _PLACED = ".target .refuge .destinations .unreplicated .failing_back"
 _CONFIGURED = (
     f".onboot .startup_rank .shutdown_timeout .datasets .parents .storage .unsaved .half_snapshots .lock .stopped "
@@ -212,9 +220,9 @@ _REQUIRED, _OPTIONAL = RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
 
 _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_REQUIRED, _on_any_node(lambda node: node.guests_owned), f"guests .guests .taken_over {_REPLICATED}"),
-    (_REQUIRED, _on_any_node(lambda node: node.guests.files if node.guests else None), _CONFIGURED),
-    (_REQUIRED, _on_any_node(lambda node: node.replication.storages if node.replication else None), _CONFIGURED),
-    (_REQUIRED, _on_any_node(lambda node: node.replication.jobs if node.replication else None), _REPLICATED),
+    (_REQUIRED, _on_any_node(lambda node: node[GUEST_CONFIGS].files if node.has(GUEST_CONFIGS) else None), _CONFIGURED),
+    (_REQUIRED, _on_any_node(lambda node: node[REPLICATION].storages if node.has(REPLICATION) else None), _CONFIGURED),
+    (_REQUIRED, _on_any_node(lambda node: node[REPLICATION].jobs if node.has(REPLICATION) else None), _REPLICATED),
     (_REQUIRED, _ha_file("resources"), _HA),
     (_REQUIRED, _ha_file("groups"), ".failback .ha_group .failing_back .ha_rules"),
     (_REQUIRED, _ha_file("rules"), ".failing_back .ha_rules"),
@@ -232,7 +240,7 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_OPTIONAL, _on_any_node(lambda node: node.get(OWED_STARTS)), ".rescue_stage .failed_over"),
     (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
     (_OPTIONAL, _ceph_tree, ".osds ceph_without"),
-    (_OPTIONAL, _on_every_node(lambda node: node.zfs.datasets if node.zfs else None), ".volumes"),
+    (_OPTIONAL, _on_every_node(lambda node: node[ZFS].datasets if node.has(ZFS) else None), ".volumes"),
     (_OPTIONAL, _backups, ".backup .backup_node"),
     (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback .failing_back"),
 )

@@ -21,6 +21,7 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.inventory import guest_inventory
@@ -238,22 +239,22 @@ class VolumeValue:
 
 def pool_failures(node: NodeFacts) -> tuple[Seen[Any], ...]:
     """Return the ZFS sources of *node* that failed. A node without ZFS has no failures: it has no replicas."""
-    sources = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
+    sources = (node[ZFS].datasets, node[ZFS].snapshots) if node.has(ZFS) else ()
     return tuple(source for source in sources if source.problem and source.problem.kind is not ProblemKind.ABSENT)
 
 
 def nodes_with_unread_pools(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the names of the nodes whose replicas are unknown."""
-    return tuple(node.name for node in facts.nodes if not node.zfs or pool_failures(node))
+    return tuple(node.name for node in facts.nodes if not node.has(ZFS) or pool_failures(node))
 
 
 def unread_config_files(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the files in /etc/pve that no node provided, and without which template values are wrongly empty."""
     replication, ha = replication_view(facts), build_ha_model(facts)
     shared = {
-        "storage.cfg": replication.storages,
+        "storage.cfg": replication.storages.or_none,
         "replication.cfg": replication.file,
-        "ha/resources.cfg": ha.resources,
+        "ha/resources.cfg": ha.resources.or_none,
     }
     guests = (guest for guest in guest_inventory(facts).guests if guest.outside is None)
     files = shared | {f"{guest.vmid}.conf": guest.conf for guest in guests}
@@ -304,7 +305,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
         "other_sites": [],
         "all_imports": ALL_IMPORTS,
         "other_storages": [
-            name for name, storage in (replication.storages or {}).items() if not type_of(storage).is_share
+            name for name, storage in replication.storages.or_else({}).items() if not type_of(storage).is_share
         ],
         "links": sorted({link for node in nodes.values() for link in node.links}),
         "qdevice": (record.conf.qdevice.host or "") if record and record.conf.qdevice else "",
@@ -379,9 +380,9 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
         return (prediction.target or "") if prediction else ""
 
     ha = build_ha_model(facts)
-    resources = ha.resources or {}
+    resources = ha.resources.or_else({})
     remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
-    storages = replication_view(facts).storages or {}
+    storages = replication_view(facts).storages.or_else({})
     values: dict[int, GuestValue] = {}
     for guest in (guest for guest in guest_inventory(facts).guests if guest.node in nodes and guest.outside is None):
         resource, conf = resources.get(sid_of(guest)), guest.conf

@@ -13,6 +13,7 @@ from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import (
     DELETION_BLOCKERS_UNKNOWN,
@@ -153,7 +154,7 @@ def _last_usable(facts: ClusterFacts, guest: Guest, complete: Sequence[GuestSnap
 
 def cluster_time_zone(facts: ClusterFacts) -> tzinfo:
     """Return the cluster's time zone: that of the first node that reports one, or else UTC."""
-    settings = (node.replication.zone.value for node in facts.responding_nodes if node.replication)
+    settings = (node[REPLICATION].zone.or_none for node in facts.responding_nodes if node.has(REPLICATION))
     return next((setting.zone for setting in settings if setting is not None), UTC)
 
 
@@ -260,7 +261,7 @@ def why_job_cannot_run(facts: ClusterFacts, place: JobPlace) -> Finding | None:
 
 def may_pause(facts: ClusterFacts, guest: Guest) -> bool:
     """Check whether *guest* is a running VM with internal qcow2 snapshots. Such a VM pauses while one is deleted."""
-    storages = replication_view(facts).storages or {}
+    storages = replication_view(facts).storages.or_else({})
     if guest.conf is None or not can_save_ram(guest):
         return False
     return any(

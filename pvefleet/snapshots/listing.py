@@ -12,6 +12,7 @@ from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
 from pvefleet.findings.guests import BACKUP_SNAPSHOT_LEFT, SNAPSHOT_TREE_BROKEN, SNAPSHOTS_DATED_IN_FUTURE
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
@@ -65,7 +66,7 @@ def _sizes(facts: ClusterFacts) -> Mapping[tuple[str, int], Mapping[str, int]]:
     """Return the disk space that each snapshot uses, keyed by node and VMID and then by snapshot name."""
     sizes: dict[tuple[str, int], dict[str, int]] = {}
     for node in facts.responding_nodes:
-        for full_name, size in ((node.snapshot_sizes.value if node.snapshot_sizes else None) or {}).items():
+        for full_name, size in node[SNAPSHOT_SIZES].or_else({}).items():
             match = _VOLUME.search(full_name)
             if match is not None:
                 names = sizes.setdefault((node.name, int(match[1])), {})

@@ -42,7 +42,7 @@ def missing_on_disk(facts: ClusterFacts, guest: Guest, name: str, disk: str, ins
     """Return the candidate for the configured snapshot *name*, which *disk* lacks. Its other disks would lose it."""
     snapshots = [snapshot for snapshot in (guest.conf.snapshots if guest.conf else ()) if snapshot.name == name]
     storages = sorted({storage for snapshot in snapshots for storage, _ in volumes_of(snapshot)})
-    known = replication_view(facts).storages or {}
+    known = replication_view(facts).storages.or_else({})
     return Candidate(
         Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, name, None, command=""),
         f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {name} --force 1",
@@ -63,7 +63,7 @@ def with_command(facts: ClusterFacts, candidate: Candidate, unread_storages: Col
 
 def _proof(facts: ClusterFacts, candidate: Candidate, unread_storages: Collection[str]) -> Verdict:
     orphan = candidate.orphan
-    if replication_view(facts).storages is None:
+    if not replication_view(facts).storages.is_read:
         return unmet("storage.cfg could not be read")
     if unread := next((storage for storage in candidate.storages if storage in unread_storages), None):
         return unmet(f"storage {unread} could not be read completely")

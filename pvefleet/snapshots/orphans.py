@@ -13,6 +13,8 @@ from pvefleet.cluster.replicas.volumes import dataset_of
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.replicas.lost_disks import guests_without_disks, lost_disk_findings
@@ -73,7 +75,7 @@ def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()
     orphans = [with_command(facts, candidate, unread_storages) for candidate in found]
     read = {
         *pools_by_node(facts),
-        *(node.name for node in facts.responding_nodes if node.volumes and node.volumes.value is not None),
+        *(node.name for node in facts.responding_nodes if node[VOLUMES].is_read),
     }
     disk_findings = lost_disk_findings(replication_view(facts), lost.values(), {})
     shared = common_fields(
@@ -128,7 +130,7 @@ def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[
     if guest.conf is None:
         return
     known = expected_snapshots(guest)
-    own_disks = zfs_datasets(guest.conf, replication_view(facts).storages or {})
+    own_disks = zfs_datasets(guest.conf, replication_view(facts).storages.or_else({}))
     for dataset, names in disks.items():
         # Any other volume with this VMID may be a tool's backup, in which every snapshot is a restore point.
         tools = () if dataset in own_disks else tools_of_snapshots(names)
@@ -149,7 +151,7 @@ def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Dis
     further disks, and any replication snapshot may be the shared one.
     """
     latest = latest_common_snapshot([frozenset(names) for names in disks.values()])
-    incomplete = replication_view(facts).storages is None or bool(unread_zfs_storages(facts, place[0]))
+    incomplete = not replication_view(facts).storages.is_read or bool(unread_zfs_storages(facts, place[0]))
     for dataset, names in disks.items():
         tools = tools_of_snapshots(names)
         for name in filterfalse(tool_of_snapshot, names):
@@ -168,7 +170,7 @@ def _ram_orphans(
 
     *all_vmids* holds the VMIDs of all guests in the cluster, or is None to check only *guests*.
     """
-    storages = replication_view(facts).storages
+    storages = replication_view(facts).storages.or_none
     if storages is None:
         # Without the storage definitions, volumes in a configuration cannot be mapped to datasets.
         return
@@ -220,7 +222,7 @@ def _snapshot_candidate(
 
 def _candidate(facts: ClusterFacts, orphan: Orphan, destroyed: str) -> Candidate:
     """Return the candidate for an orphan on ZFS. *destroyed* is the full name of its snapshot or volume."""
-    storages, parent = replication_view(facts).storages or {}, orphan.dataset.rpartition("/")[0]
+    storages, parent = replication_view(facts).storages.or_else({}), orphan.dataset.rpartition("/")[0]
     return Candidate(
         orphan,
         f"zfs destroy {shlex.quote(destroyed)}",
@@ -235,5 +237,5 @@ def _list_command(dataset: str) -> str:
 
 
 def _size(facts: ClusterFacts, node: str, name: str) -> int | None:
-    sizes = next(node_facts.snapshot_sizes for node_facts in facts.responding_nodes if node_facts.name == node)
-    return (sizes.value or {}).get(name) if sizes else None
+    sizes = next(node_facts.get(SNAPSHOT_SIZES) for node_facts in facts.responding_nodes if node_facts.name == node)
+    return sizes.or_else({}).get(name) if sizes else None

@@ -96,7 +96,7 @@ def name_conflicts_on_disk(facts: ClusterFacts, guests: Iterable[Guest], name: s
 
     *facts* need REPLICATION_CONFIG, ZFS and VOLUMES.
     """
-    storages, found = replication_view(facts).storages or {}, {}
+    storages, found = replication_view(facts).storages.or_else({}), {}
     for guest in guests:
         pool = pools_by_node(facts).get(guest.node)
         if guest.conf is None or any(snapshot.name == name for snapshot in guest.conf.snapshots):
@@ -147,7 +147,7 @@ def _is_live_chain(facts: ClusterFacts, guest: Guest, volume: str) -> bool:
     """Check whether *volume* is a volume chain that the running VM has open."""
     if not (volume.endswith(".qcow2") and guest.conf and can_save_ram(guest)):
         return False
-    storage = (replication_view(facts).storages or {}).get(volume.partition(":")[0])
+    storage = replication_view(facts).storages.or_else({}).get(volume.partition(":")[0])
     return is_volume_chain(storage, volume) and volume in dict(_volumes(guest.conf.options)).values()
 
 
@@ -155,7 +155,7 @@ def _chain_obstacle(facts: ClusterFacts, guest: Guest, key: str, volume: str) ->
     if guest.conf is None or not _is_live_chain(facts, guest, volume):
         return None
     node = facts.responding_node(guest.node)
-    qemu = seen.value if node and (seen := node.get(QEMU_VERSIONS)) else None
+    qemu = seen.or_none if node and (seen := node.get(QEMU_VERSIONS)) else None
     machine = (qemu.running.get(guest.vmid) if qemu else None) or pinned_version(guest.conf.get("machine") or "")
     if machine is None or machine >= _LIVE_CHAINS_SINCE:
         return None

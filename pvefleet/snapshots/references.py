@@ -69,7 +69,7 @@ def _blocker_cache(_facts: ClusterFacts) -> dict[tuple[int, frozenset[str]], Del
 
 
 def _deletion_blockers(facts: ClusterFacts, guest: Guest, snapshots: Sequence[GuestSnapshot]) -> DeletionBlockers:
-    storages = replication_view(facts).storages
+    storages = replication_view(facts).storages.or_none
     # A guest's snapshots mostly refer to the same few disks, so each distinct option is evaluated only once.
     merged = GuestConf("", tuple({option for snapshot in snapshots for option in snapshot.options}), (), ())
     if storages is None:
@@ -197,7 +197,7 @@ def _why_unlisted(node: str, datasets: Iterable[str], listing: Collection[str]) 
 @cached_per_facts
 def _references_by_node(facts: ClusterFacts) -> Mapping[str, ZfsReferences | None]:
     """Return the references of each responding node, or None if they could not be read."""
-    return {node.name: node[ZFS_REFERENCES].value for node in facts.responding_nodes}
+    return {node.name: node[ZFS_REFERENCES].or_none for node in facts.responding_nodes}
 
 
 def _references_of(facts: ClusterFacts, node: str, dataset: str) -> tuple[Reference, ...]:
@@ -216,7 +216,7 @@ def _copies(facts: ClusterFacts, guest: Guest, datasets: Sequence[str]) -> Mappi
     targets = [effective_target(view, job) for job in view.jobs_of(guest.vmid) if not job.remove_job]
     if not targets or guest.conf is None:
         return {guest.node: datasets}
-    replicated = set(replicated_datasets(guest.vmid, guest.conf, view.storages or {}).values())
+    replicated = set(replicated_datasets(guest.vmid, guest.conf, view.storages.or_else({})).values())
     on_targets = [dataset for dataset in datasets if dataset in replicated]
     return {guest.node: datasets} | {target: on_targets for target in targets if target != guest.node}
 

@@ -76,7 +76,7 @@ def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
 
 def blocking_snapshots(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> BlockingSnapshots:
     """Return the newer snapshots that block a rollback to *snapshot*. *facts* need ZFS and REPLICATION."""
-    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages or {}
+    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages.or_else({})
     snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.conf.snapshots} if guest.conf else {}
     newer = dict.fromkeys(_newer_in_config(guest, snapshot, storages), 0)
     foreign = []
@@ -99,12 +99,12 @@ def blocking_snapshots(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapsho
 
 def snapshot_datasets(facts: ClusterFacts, snapshot: GuestSnapshot) -> tuple[str, ...]:
     """Return the local ZFS datasets that a rollback to *snapshot* changes."""
-    return zfs_datasets(snapshot, replication_view(facts).storages or {})
+    return zfs_datasets(snapshot, replication_view(facts).storages.or_else({}))
 
 
 def why_disks_unread(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> str:
     """Return why blockers on the ZFS disks to roll back would go unnoticed, or an empty string."""
-    if replication_view(facts).storages is None:
+    if not replication_view(facts).storages.is_read:
         return "storage.cfg could not be read"
     return references.why_unread(facts, guest.node, snapshot_datasets(facts, snapshot))
 

@@ -147,7 +147,7 @@ def time_spread_note(facts: ClusterFacts, vmids: Collection[int], *, name: str, 
 
 def _taken_on_disks(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> list[int]:
     """Return when the snapshot was taken on each disk, or an empty list if the time is unknown for any disk."""
-    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages
+    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages.or_none
     if pool is None or storages is None:
         return []
     on_zfs = zfs_datasets(snapshot, storages)

@@ -46,7 +46,7 @@ def unread_storage_findings(
 
 def unread_volume_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
     """Yield a finding for each storage other than ZFS that should list a disk of *snapshot*, but does not."""
-    storages = replication_view(facts).storages or {}
+    storages = replication_view(facts).storages.or_else({})
     expected = (
         (guest.node, storage, volume)
         for storage, volume in volumes_of(snapshot)
@@ -63,7 +63,7 @@ def unread_zfs_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
         return ()
     return tuple(
         storage.id
-        for storage in (replication_view(facts).storages or {}).values()
+        for storage in replication_view(facts).storages.or_else({}).values()
         if is_local_zfs(storage)
         and not storage.disabled
         and (not storage.nodes or node.pve_name in storage.nodes)
@@ -84,7 +84,7 @@ def _findings(facts: ClusterFacts, expected: Iterable[tuple[str, str, str]]) -> 
 
 
 def _why_unread(facts: ClusterFacts, node: str, storage_id: str, volume: str) -> str:
-    storage = (replication_view(facts).storages or {}).get(storage_id)
+    storage = replication_view(facts).storages.or_else({}).get(storage_id)
     if storage is not None and not may_have_snapshots(storage):
         return ""
     if storage is not None and is_local_zfs(storage):

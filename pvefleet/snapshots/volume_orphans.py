@@ -78,7 +78,7 @@ def volumes_missing_snapshot(facts: ClusterFacts, guest: Guest, snapshot: GuestS
 
 def missing_guest_orphans(facts: ClusterFacts, on: Sequence[str]) -> Iterator[Candidate]:
     """Yield the snapshots of guests that do not exist. *facts* need VOLUMES and REPLICATION."""
-    storages, reported_by = replication_view(facts).storages or {}, dict[str, str]()
+    storages, reported_by = replication_view(facts).storages.or_else({}), dict[str, str]()
     for node, by_vmid in _unreferenced(facts).items():
         missing = (vmid for vmid in by_vmid if vmid not in guests_by_vmid(facts) and (not on or node in on))
         for candidate in (candidate for vmid in missing for candidate in by_vmid[vmid]):
@@ -176,7 +176,7 @@ def _without_aliases(facts: ClusterFacts, node: str) -> list[StorageVolumes]:
 
 def _identities(facts: ClusterFacts, listing: StorageVolumes) -> dict[str, tuple[str, str]]:
     """Return a key for each listed name. Two storages have the same key only for the same volume or snapshot."""
-    storage, image_ids = (replication_view(facts).storages or {}).get(listing.storage), dict(listing.image_ids)
+    storage, image_ids = replication_view(facts).storages.or_else({}).get(listing.storage), dict(listing.image_ids)
     group = storage.get("vgname") if storage else None
     container = f"group {group}" if group else f"storage {listing.storage}"
     return {name: (image_ids.get(name.partition("@")[0], container), name) for name in listing.names}
@@ -195,7 +195,7 @@ def _snapshot_candidate(facts: ClusterFacts, node: str, listing: StorageVolumes,
     orphan = Orphan(
         OrphanKind.NO_ENTRY, node, snapshot.vmid, f"{listing.storage}:{snapshot.disk}", snapshot.name, None, command=""
     )
-    storage = (replication_view(facts).storages or {}).get(listing.storage)
+    storage = replication_view(facts).storages.or_else({}).get(listing.storage)
     argv = _removal_argv(storage, listing, snapshot) if storage else ()
     doubt = "" if argv else f"the command for storage {listing.storage} is unknown"
     inspection = search_command(snapshot.disk)

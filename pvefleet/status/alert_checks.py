@@ -19,7 +19,7 @@ _DROPPED_SECONDS = 86400
 
 def alert_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the findings about alert delivery: one for each channel and cause, not for each node."""
-    agents = {node.name: alerts for node in facts.responding_nodes if (alerts := node[ALERT_STATUS].value)}
+    agents = {node.name: alerts for node in facts.responding_nodes if (alerts := node[ALERT_STATUS].or_none)}
     untested: dict[str, list[str]] = {}
     for channel in Channel:
         senders = {name: alerts for name, alerts in agents.items() if channel in alerts.statuses}

@@ -137,12 +137,14 @@ class _Checks:
     def disk_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the disks of backed-up guests that neither a backup nor a replica holds."""
         view, coverage, partly_saved = replication_view(facts), job_coverage(facts), []
-        if view.file is None or view.storages is None:
+        if view.file is None or not view.storages.is_read:
             return
         replicated = {job.guest for job in view.jobs if not job.remove_job}
         for guest in self._guests_to_back_up(facts)[0]:
             if guest.conf and coverage[guest.vmid].active and (disks := disks_outside_backup(guest)):
-                volumes = replicated_volumes(guest.vmid, guest.conf, view.storages) if guest.vmid in replicated else ()
+                volumes = (
+                    replicated_volumes(guest.vmid, guest.conf, view.storages.value) if guest.vmid in replicated else ()
+                )
                 copied = {volume.name for volume in volumes if volume.replicable and not volume.excluded}
                 lines = [
                     f"{guest_label(guest)}: {key} ({name})"
@@ -211,7 +213,7 @@ def _vzdump(guest: Guest, storage: str) -> tuple[str, ...]:
 
 def unexported_key_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each storage whose current key no node has recorded as downloaded."""
-    readings = {node.name: keys for node in facts.responding_nodes if (keys := node[BACKUP_KEYS].value) is not None}
+    readings = {node.name: keys for node in facts.responding_nodes if (keys := node[BACKUP_KEYS].or_none) is not None}
     exported = {digest: storage for keys in readings.values() for digest, storage in keys.exported.items()}
     current = {pair for keys in readings.values() for pair in keys.current.items()}
     unread = [node.name for node in facts.nodes if node.name not in readings]

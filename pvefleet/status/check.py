@@ -22,19 +22,24 @@ from pvefleet.core.subject import normalize_subject
 from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.backup.node_restore import REBUILD
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.certificates import CERTIFICATES
-from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.ha import HA, HA_RECOVERIES
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
+from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.findings.backups import NO_BACKUP_JOB
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE
@@ -58,6 +63,9 @@ from pvefleet.status.other_sites import other_site_findings
 from pvefleet.status.reports import status_findings
 from pvefleet.status.sections import STATUS_SECTIONS
 from pvefleet.status.stale_locks import stale_lock_findings
+
+_READ_ON_DEMAND = (BANDWIDTH_LIMITS, GUEST_TASKS, HA_RECOVERIES, LOCAL_VOLUMES, NEIGHBORS, RUN_STORAGE)
+"""The sections that add details to a finding if a follow-up poll or a plan has read them."""
 
 
 def all_checks(
@@ -131,7 +139,7 @@ def check_report(
         if waiver.expires >= today:
             valid.setdefault((waiver.code, normalize_subject(waiver.subject)), (position, waiver))
     checks = all_checks(rpo_seconds, objectives, lambda code, vmid: (code, str(vmid)) in valid)
-    declared = facts.declaring(checked_sections())
+    declared = facts.declaring((*checked_sections(), *_READ_ON_DEMAND))
     found = [finding for check in checks for finding in check.run(declared)]
     # Several checks read the same source, and each reports its failure.
     found += source_findings(facts)
@@ -178,7 +186,7 @@ def _host_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    if any(node.guests for node in facts.responding_nodes):
+    if any(node.has(GUEST_CONFIGS) for node in facts.responding_nodes):
         inventory = guest_inventory(facts)
         in_status = {(finding.code, finding.subject) for finding in stale_lock_findings(facts)}
         found = guest_findings(facts, membership(facts), inventory, inventory.guests)

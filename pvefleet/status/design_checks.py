@@ -64,7 +64,7 @@ def single_link_findings(subject: str, addresses: Mapping[str, int], *, free: in
 
 def _timers(facts: ClusterFacts, subject: str) -> Iterator[Finding]:
     for node in facts.responding_nodes:
-        if node.cmap.value is None:
+        if not node.cmap.is_read:
             continue
         token = node.cmap.value.int("runtime.config.totem.token")
         consensus = node.cmap.value.int("runtime.config.totem.consensus")

@@ -13,6 +13,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.guests.inventory import RunningTasks, running_tasks
 
 Duplicate = tuple[int, tuple[str, ...]]
@@ -23,7 +24,7 @@ def suspected_duplicates(facts: ClusterFacts) -> frozenset[Duplicate]:
     """Return the guests that run on several nodes of the cluster, although none of those nodes has a task for them."""
     running = defaultdict(list)
     for node in facts.responding_nodes:
-        if processes := node.guest_processes and node.guest_processes.value:
+        if processes := node[GUESTS].processes.or_none:
             for vmid in processes.with_process:
                 running[vmid].append(node.name)
     several = {vmid: names for vmid, names in running.items() if len(names) > 1}
@@ -40,7 +41,7 @@ def duplicate_findings(facts: ClusterFacts, duplicates: Iterable[Duplicate]) -> 
     from pvefleet.guests.findings import running_twice_finding
 
     main = membership(facts).main
-    lists = [node.guests_owned.value for node in facts.responding_nodes if main and node.name in main.viewers]
+    lists = [node.guests_owned.or_none for node in facts.responding_nodes if main and node.name in main.viewers]
     names = {node.pve_name: node.name for node in facts.nodes}
     for vmid, nodes in sorted(duplicates):
         owner = next((guest.node for found in lists if found for guest in found.guests if guest.vmid == vmid), "")

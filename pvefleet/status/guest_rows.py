@@ -9,7 +9,7 @@ from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.running import guest_processes
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.listing import LocalGuests
+from pvefleet.facts.guests.listing import GUESTS, LocalGuests
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.status.report import GuestRow
 
@@ -23,15 +23,15 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
     rows: dict[tuple[int, str], GuestRow] = {}
     answered = set()
     for node in facts.responding_nodes:
-        here = node.guests_here.value if node.guests_here else None
+        here = node[GUESTS].listed.or_none
         if here is not None:
             # A node outside the cluster does not report the guests that the cluster still assigns to it.
             if node.name not in strangers:
                 answered.add(node.name)
             rows.update({(row.vmid, row.node): row for row in _listed(node.name, here)})
     members = [node for node in facts.responding_nodes if node.name not in strangers]
-    quorate_first = sorted(members, key=lambda node: not (node.quorum.value and node.quorum.value.quorate))
-    owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.value), None)
+    quorate_first = sorted(members, key=lambda node: not (node.quorum.or_none and node.quorum.value.quorate))
+    owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.or_none), None)
     for guest in owned.guests if owned else ():
         owner = aliases.get(guest.node, guest.node)
         # The owner's own list is newer than a copy of the cluster's list: a guest that it lacks has just left.

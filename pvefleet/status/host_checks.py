@@ -18,7 +18,7 @@ from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.corosync.change_checks import corosync_versions
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.host.health import HealthFacts
+from pvefleet.facts.host.health import HEALTH, HealthFacts
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.health import (
     COROSYNC_VERSIONS_DIFFER,
@@ -48,7 +48,7 @@ def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
         message = "the HA services are stopped, and no HA resources are configured"
         yield HA_SERVICES_STOPPED.finding(subject, message, evidence, nodes=",".join(off))
     for node in facts.responding_nodes:
-        health = node.health
+        health = node.get(HEALTH)
         if health is None:
             continue
         yield from _configuration(node, health)
@@ -57,7 +57,7 @@ def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
         yield from _links(facts, node, health, membership)
         yield from _logins(node, health)
         yield from host_key_findings(node)
-        if health.synchronised.value is False:
+        if health.synchronised.or_none is False:
             yield NTP_NOT_SYNCHRONIZED.finding(node.name, f"the clock on {node.name} is not synchronized by NTP")
 
 
@@ -68,7 +68,7 @@ def _differences(facts: ClusterFacts, membership: Membership) -> Iterator[Findin
         evidence = [f"{name} {version}" for name, version in by_node.items()]
         message = "the nodes run different versions of corosync"
         yield COROSYNC_VERSIONS_DIFFER.finding(subject, message, evidence, node=node_with_oldest_version(by_node))
-    keys = {n.name: n.health.authkey.value for n in facts.responding_nodes if n.health and n.health.authkey.value}
+    keys = {n.name: n[HEALTH].authkey.value for n in facts.responding_nodes if n[HEALTH].authkey.or_none}
     yield from authkey_findings(subject, keys)
     yield from _name_resolution_findings(facts, membership)
 
@@ -82,7 +82,7 @@ def _name_resolution_findings(facts: ClusterFacts, membership: Membership) -> It
     link_addresses = {address for peer in membership.peers for _, address in peer.addresses}
     seen: dict[str, dict[frozenset[str], list[str]]] = {}
     for node in facts.responding_nodes:
-        for resolved in (node.health.names.value or ()) if node.health else ():
+        for resolved in node[HEALTH].names.or_else(()):
             if not resolved.addresses and resolved.name not in link_addresses:
                 continue
             answers = frozenset(address for address in resolved.addresses if not _loopback(address))
@@ -96,12 +96,12 @@ def _name_resolution_findings(facts: ClusterFacts, membership: Membership) -> It
                 for ips, nodes in views.items()
             ]
             message = f"{name} does not resolve to the same address on all nodes"
-            asked = ",".join(node.name for node in facts.responding_nodes if node.health)
+            asked = ",".join(node.name for node in facts.responding_nodes if node.has(HEALTH))
             yield NAME_RESOLVES_DIFFERENTLY.finding(name, message, evidence, nodes=asked)
 
 
 def _own_name(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
-    names = health.names.value
+    names = health.names.or_none
     if not names:
         return
     own = names[0]
@@ -120,7 +120,7 @@ def _loopback(address: str) -> bool:
 
 
 def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
-    verdict = health.conf_test.value
+    verdict = health.conf_test.or_none
     # A file that cannot be parsed has the same finding, with the line.
     if (
         verdict
@@ -135,19 +135,19 @@ def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
 def _stopped_ha_units(facts: ClusterFacts) -> Mapping[str, Collection[str]]:
     """Return the cleanly stopped HA units of each node, but only if it is known that there are no HA resources."""
     view = build_ha_model(facts)
-    if view.resources is None or view.manager is None or view.has_resources:
+    if not view.resources.is_read or view.manager is None or view.has_resources:
         return {}
     stopped = {
-        node.name: _HA & {unit for unit, state in node.health.units.value or () if state == "inactive"}
+        node.name: _HA & {unit for unit, state in node[HEALTH].units.or_else(()) if state == "inactive"}
         for node in facts.responding_nodes
-        if node.health
+        if node.has(HEALTH)
     }
     return {name: units for name, units in stopped.items() if units}
 
 
 def _services(node: NodeFacts, health: HealthFacts, off: Collection[str]) -> Iterator[Finding]:
-    for unit, state in health.units.value or ():
-        pmxcfs_down = unit == "pve-cluster" and node.pmxcfs.value is not None and not node.pmxcfs.value.mounted
+    for unit, state in health.units.or_else(()):
+        pmxcfs_down = unit == "pve-cluster" and node.pmxcfs.is_read and not node.pmxcfs.value.mounted
         # A stopped corosync has its own finding, and so does an unmounted pmxcfs.
         if state != "active" and unit != "corosync" and unit not in off and not pmxcfs_down:
             message = f"service {unit} is {state} on {node.name}"
@@ -155,7 +155,7 @@ def _services(node: NodeFacts, health: HealthFacts, off: Collection[str]) -> Ite
 
 
 def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership: Membership) -> Iterator[Finding]:
-    trouble = health.trouble.value
+    trouble = health.trouble.or_none
     if trouble is not None:
         for (peer, link), times in sorted(count_link_flaps(facts, node, trouble, membership).items()):
             name = membership.name_of(peer)
@@ -165,8 +165,8 @@ def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership
         if trouble.retransmits:
             message = f"corosync on {node.name} logged {count(trouble.retransmits, 'retransmit')} in the last hour"
             yield RETRANSMITS.finding(node.name, message)
-    for stats in health.knet.value or ():
-        if not stats.connected or (node.quorum.value and stats.nodeid == node.quorum.value.nodeid):
+    for stats in health.knet.or_else(()):
+        if not stats.connected or (node.quorum.or_none and stats.nodeid == node.quorum.value.nodeid):
             continue
         name = membership.name_of(stats.nodeid)
         subject = f"{node.name}-{name}/link{stats.link}"
@@ -179,7 +179,7 @@ def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership
 
 
 def _logins(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
-    files = health.key_files.value
+    files = health.key_files.or_none
     if files is not None and (not files or files[0].startswith(_INSIDE_PVE)):
         evidence = [f"sshd AuthorizedKeysFile: {', '.join(files) or 'none'}"]
         yield LOGINS_DEPEND_ON_PMXCFS.finding(node.name, f"SSH key login to {node.name} depends on pmxcfs", evidence)
@@ -187,7 +187,7 @@ def _logins(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
 
 def unread_health_findings(node: NodeFacts) -> Iterator[Finding]:
     """Yield a finding for each health source that could not be read, unless a finding about its daemon covers it."""
-    health = node.health
+    health = node.get(HEALTH)
     if health is None:
         return
     daemons = {health.knet.source} if node.quorum.problem else set()

@@ -16,6 +16,7 @@ from pvefleet.cluster.replicas.volumes import split_properties
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.findings.architecture import NO_DEDICATED_COROSYNC_NETWORK, SINGLE_LINK
 from pvefleet.guests.inventory import guest_inventory
 
@@ -73,7 +74,7 @@ def _next_link_number(members: Membership) -> int:
 
 def _link_interfaces(node: NodeFacts, members: Membership) -> list[str]:
     """Return the interface of each of the node's links; empty for a link whose interface is unknown."""
-    interfaces = (node.preflight.interfaces.value if node.preflight else None) or ()
+    interfaces = node[PREFLIGHT].interfaces.or_else(())
     by_address = {
         parse_address(address.address): interface.name for interface in interfaces for address in interface.addresses
     }

@@ -20,6 +20,9 @@ from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report import LinkState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.backup.backups import backup_times
 from pvefleet.ha.report_rows import service_rows, summarize_ha
 from pvefleet.replication.rows import job_rows
@@ -131,7 +134,7 @@ def _link_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sample]
 
 
 def _ha_samples(facts: ClusterFacts) -> Iterator[_Sample]:
-    if not any(node.ha for node in facts.responding_nodes):
+    if not any(node.has(HA) for node in facts.responding_nodes):
         return
     model = build_ha_model(facts)
     resources = service_rows(facts, model, ())
@@ -145,7 +148,7 @@ def _ha_samples(facts: ClusterFacts) -> Iterator[_Sample]:
 
 
 def _replication_samples(facts: ClusterFacts) -> Iterator[_Sample]:
-    if not any(node.replication for node in facts.responding_nodes):
+    if not any(node.has(REPLICATION) for node in facts.responding_nodes):
         return
     # Without replication.cfg, a guest's former node may report the same job with an older time. The newest row wins.
     rows = sorted(job_rows(replication_view(facts)), key=lambda row: _timestamp(row.last_sync) or 0)
@@ -155,7 +158,7 @@ def _replication_samples(facts: ClusterFacts) -> Iterator[_Sample]:
 
 
 def _backup_samples(facts: ClusterFacts) -> Iterator[_Sample]:
-    if not any(node.guests for node in facts.responding_nodes):
+    if not any(node.has(GUEST_CONFIGS) for node in facts.responding_nodes):
         return
     for vmid, backup in sorted(backup_times(facts).items()):
         yield _sample("backup_state", 1, vmid=vmid, state=backup.state)

@@ -41,10 +41,10 @@ _AFTER_TAKEOVER = (
 
 def linked_sites(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the clusters that existing guests are held for, or may have been taken over from."""
-    lists = (node.guests_owned.value for node in facts.responding_nodes)
+    lists = (node.guests_owned.or_none for node in facts.responding_nodes)
     existing = {guest.vmid for owned in lists if owned for guest in owned.guests}
-    sources = {vmid: record.source for vmid, record in (other_site.takeover_records(facts) or {}).items()}
-    holds = {vmid: guest.site for vmid, guest in (held_guests(facts) or {}).items() if guest.site}
+    sources = {vmid: record.source for vmid, record in other_site.takeover_records(facts).or_else({}).items()}
+    holds = {vmid: guest.site for vmid, guest in held_guests(facts).or_else({}).items() if guest.site}
     return tuple(sorted({site for vmid, site in (*sources.items(), *holds.items()) if vmid in existing}))
 
 

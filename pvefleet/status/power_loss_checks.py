@@ -18,7 +18,7 @@ _SAME_OUTAGE_SECONDS = 3600
 def power_loss_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding if all responding nodes have crashed recently. One node of several proves no power loss."""
     nodes = facts.responding_nodes
-    uptimes = {node.name: node.machine.value.uptime for node in nodes if node.machine.value and _has_crashed(node)}
+    uptimes = {node.name: node.machine.value.uptime for node in nodes if node.machine.or_none and _has_crashed(node)}
     if len(uptimes) < max(len(nodes), min(2, len(facts.nodes)), 1):
         return
     if max(uptimes.values()) - min(uptimes.values()) <= _SAME_OUTAGE_SECONDS:
@@ -28,7 +28,7 @@ def power_loss_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _has_crashed(node: NodeFacts) -> bool:
     """Check that the previous boot ran tasks, but did not end with the ``stopall`` task that every shutdown runs."""
-    machine, history = node.machine.value, node[TASKS_AFTER_RECENT_BOOT].value
+    machine, history = node.machine.or_none, node[TASKS_AFTER_RECENT_BOOT].or_none
     if machine is None or history is None:
         return False
     # Task times are whole seconds.

@@ -35,9 +35,12 @@ from pvefleet.diagnosis.host_health.stalled_tasks import stalled_task_findings
 from pvefleet.diagnosis.host_health.thin_pools import thin_pool_findings, with_thin_pool_as_cause
 from pvefleet.diagnosis.host_health.zfs_pools import pool_state_findings
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import STORAGE_STATES
 from pvefleet.facts.host.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.silent_tasks import SILENT_TASKS
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.guests import IMPORT_PENDING, ONBOOT_START_FAILED, SNAPSHOT_INCOMPLETE, STALE_GUEST_LOCK
@@ -126,10 +129,10 @@ def status_findings(
     found += urgent_storage_findings(storage_facts or facts)
     found += _confirmed_storage_findings(storage_facts) if storage_facts else ()
     found += (*daemon_findings(facts), *stalled_daemon_findings(storage_facts or facts))
-    if any(node.ha for node in facts.responding_nodes):
+    if any(node.has(HA) for node in facts.responding_nodes):
         found += (*ha_findings(facts, members), *stopped_ha_guest_findings(facts))
     found += failback_findings(facts)
-    if any(node.replication for node in facts.responding_nodes):
+    if any(node.has(REPLICATION) for node in facts.responding_nodes):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
     found += stale_lock_findings(facts)
     found += (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts))
@@ -215,8 +218,10 @@ def status_report(
         nodes=node_rows(facts, members),
         links=link_rows(facts, members),
         guests=guest_rows(facts),
-        ha=ha_summary(facts) if any(node.ha for node in facts.responding_nodes) else None,
-        replication=replication_summary(facts) if any(node.replication for node in facts.responding_nodes) else None,
+        ha=ha_summary(facts) if any(node.has(HA) for node in facts.responding_nodes) else None,
+        replication=replication_summary(facts)
+        if any(node.has(REPLICATION) for node in facts.responding_nodes)
+        else None,
         usage=usage_rows(facts),
     )
 
@@ -247,8 +252,8 @@ def node_rows(facts: ClusterFacts, members: Membership) -> tuple[NodeRow, ...]:
 
 def _row(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeRow:
     peer = members.by_name(node.name)
-    quorum = node.quorum.value
-    machine = node.machine.value
+    quorum = node.quorum.or_none
+    machine = node.machine.or_none
     vms, vms_running, containers, containers_running = _guest_counts(facts, node.pve_name, node)
     return NodeRow(
         name=node.name,
@@ -258,11 +263,11 @@ def _row(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeRow:
         quorate=quorum.quorate if quorum else None,
         member_of=tuple(members.name_of(member.nodeid) for member in quorum.members) if quorum else (),
         addresses=_addresses(peer),
-        version=node.version.value.version if node.version.value else None,
+        version=node.version.value.version if node.version.or_none else None,
         uptime_seconds=machine.uptime if machine else None,
         config_version=running_config_version(node),
         clock_offset_seconds=round(machine.clock_offset, 3) if machine else None,
-        writable=node.pmxcfs.value.writable if node.pmxcfs.value else None,
+        writable=node.pmxcfs.value.writable if node.pmxcfs.or_none else None,
         via=node.via,
         vms=vms,
         vms_running=vms_running,
@@ -321,7 +326,7 @@ def _state(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeSta
             if members.main and members.main.viewers[0] in members.seen_by(node.name)
             else NodeState.NOT_SEEN
         )
-    if node.quorum.value is None:
+    if not node.quorum.is_read:
         return NodeState.NOT_CLUSTERED if in_no_cluster(node) else NodeState.NO_COROSYNC
     main = members.main
     return NodeState.ONLINE if main and node.name in main.viewers else NodeState.APART
@@ -336,7 +341,7 @@ def _note(node: NodeFacts) -> str:
         return "" if in_no_cluster(node) else node.quorum.problem.message
     if node.pmxcfs.problem is not None:
         return "/etc/pve could not be read"
-    if node.pmxcfs.value and not node.pmxcfs.value.mounted:
+    if node.pmxcfs.or_none and not node.pmxcfs.value.mounted:
         return "/etc/pve is not mounted"
     return ""
 
@@ -349,7 +354,7 @@ def _guest_counts(
     The node's own lists are used, or else any copy of the guest list. If the node's /etc/pve does not respond, its
     processes still show which guests are running.
     """
-    here = node.guests_here.value if node and node.guests_here else None
+    here = node[GUESTS].listed.or_none if node else None
 
     def count_running(vmids: Iterable[int]) -> int:
         states = (displayed_state(facts, node.name if node else "", vmid, GuestState.RUNNING) for vmid in vmids)
@@ -359,7 +364,7 @@ def _guest_counts(
         running_vms = count_running(guest.vmid for guest in here.vms if guest.status == "running")
         running_ct = Counter(guest.status for guest in here.containers)["running"]
         return len(here.vms), running_vms, len(here.containers), running_ct
-    processes = node.guest_processes.value if node and node.guest_processes else None
+    processes = node[GUESTS].processes.or_none if node else None
     for owned in _guest_lists(facts, node):
         own_guests = [(vmid, kind) for vmid, owner, kind in owned if owner == pve_name]
         kinds = Counter(kind for _, kind in own_guests)
@@ -375,10 +380,10 @@ def _guest_lists(facts: ClusterFacts, first: NodeFacts | None) -> Iterator[list[
     strangers = hosts_outside_cluster(facts)
     ranked = sorted(
         (other for other in facts.responding_nodes if other is first or other.name not in strangers),
-        key=lambda other: (other is not first, not (other.quorum.value and other.quorum.value.quorate)),
+        key=lambda other: (other is not first, not (other.quorum.or_none and other.quorum.value.quorate)),
     )
     for other in ranked:
-        if other.guests_owned.value:
+        if other.guests_owned.or_none:
             yield [(guest.vmid, guest.node, guest.type) for guest in other.guests_owned.value.guests]
 
 
@@ -388,7 +393,7 @@ def usage_rows(facts: ClusterFacts) -> tuple[UsageRow, ...]:
 
 
 def _usage_row(facts: ClusterFacts, node: NodeFacts) -> UsageRow:
-    root, memory, statistics = node[ROOT_DISK].value, node[MEMORY_USAGE].value, node[STATISTICS].value
+    root, memory, statistics = node[ROOT_DISK].or_none, node[MEMORY_USAGE].or_none, node[STATISTICS].or_none
     cpu_share = statistics.cpu_share if statistics else None
     return UsageRow(
         node=node.name,

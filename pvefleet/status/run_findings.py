@@ -12,7 +12,7 @@ from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.runs.held_run import HeldRun
+from pvefleet.facts.runs.held_run import RUNS, HeldRun
 from pvefleet.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED, STALE_LEASE
 
 _STOPPED = {"stopped": "stopped midway", "stuck": "failed midway", "paused": "is paused"}
@@ -27,7 +27,7 @@ def run_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield one finding for each run that holds a lease. Yield nothing unless *facts* include the RUNS section."""
     held: dict[str, dict[str, HeldRun]] = {}
     for node in facts.responding_nodes:
-        held_run = node.held_run.value if node.held_run else None
+        held_run = node[RUNS].or_none
         if held_run is not None:
             held.setdefault(held_run.run, {})[node.name] = held_run
     for run, copies in sorted(held.items()):
@@ -36,7 +36,7 @@ def run_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def stopped_runs_by_guest(facts: ClusterFacts) -> Mapping[str, str]:
     """Return the ID of each stopped run by the VMIDs of its failed steps, which have IDs such as ``rollback/100``."""
-    copies = (node.held_run.value for node in facts.responding_nodes if node.held_run)
+    copies = (node[RUNS].or_none for node in facts.responding_nodes if node.has(RUNS))
     stopped = (copy for copy in copies if copy is not None and copy.state in _STOPPED)
     return {vmid: copy.run for copy in stopped for step in copy.failed_steps for vmid in step.split("/")[1:2]}
 

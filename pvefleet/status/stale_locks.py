@@ -39,7 +39,7 @@ def stale_lock_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def suspected_locks(facts: ClusterFacts) -> frozenset[Lock]:
     """Return the locks that no task seems to hold. If there are any, ``cluster.status`` polls again."""
-    states = {node.name: seen.value for node in facts.nodes if (seen := node.get(MACHINE_STATES)) and seen.value}
+    states = {node.name: seen.value for node in facts.nodes if (seen := node.get(MACHINE_STATES)) and seen.or_none}
     latest = {name: state.latest_tasks for name, state in states.items()}
     return frozenset(
         (guest.vmid, guest.lock, latest.get(guest.node, {}).get(str(guest.vmid))) for guest in _suspects(facts)
@@ -55,14 +55,14 @@ def without_new_locks(facts: ClusterFacts, earlier: Collection[Lock]) -> Cluster
 def _without_locks(node: NodeFacts, vmids: Collection[int]) -> NodeFacts:
     if not _locked_guests(node):
         return node
-    here, processes, imports = node[GUESTS]
-    assert here.value is not None
+    here = node[GUESTS].listed
+    assert here.is_read
     guests = replace(here.value, locked=tuple(guest for guest in here.value.locked if guest.vmid not in vmids))
-    return node.with_value(GUESTS, (replace(here, value=guests), processes, imports))
+    return node.with_value(GUESTS, node[GUESTS]._replace(listed=here.with_value(guests)))
 
 
 def _locked_guests(node: NodeFacts) -> tuple[LockedGuest, ...]:
-    return node.guests_here.value.locked if node.guests_here and node.guests_here.value else ()
+    return node[GUESTS].listed.value.locked if node[GUESTS].listed.or_none else ()
 
 
 def _suspects(facts: ClusterFacts) -> Iterator[Guest]:
@@ -89,14 +89,14 @@ def _suspects(facts: ClusterFacts) -> Iterator[Guest]:
 def _is_removed_automatically(node: NodeFacts, locked: LockedGuest) -> bool:
     """Check whether the lock belongs to a restore test, or is a backup lock that startall is about to remove."""
     test, states = node.get(ACTIVE_RESTORE_TEST), node.get(MACHINE_STATES)
-    if test and test.value and test.value.test_id == locked.vmid:
+    if test and test.or_none and test.or_none.test_id == locked.vmid:
         return True
-    is_booting = states and states.value and (states.value.startall_waiting or states.value.startall_running)
+    is_booting = states and states.or_none and (states.value.startall_waiting or states.value.startall_running)
     return bool(is_booting) and locked.conf.get("lock") == "backup"
 
 
 def _idle_guest(node: NodeFacts, locked: LockedGuest, *, ha_managed: bool | None) -> Guest:
-    processes = node.guest_processes.value if node.guest_processes else None
+    processes = node[GUESTS].processes.or_none
     state = GuestState.RUNNING if processes and locked.vmid in processes.running else GuestState.STOPPED
     return Guest(
         vmid=locked.vmid,

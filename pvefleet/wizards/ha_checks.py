@@ -56,7 +56,7 @@ def simulate_node_failures(projected: ClusterFacts) -> tuple[tuple[NodeLoss, ...
     found: list[Finding] = []
     without_node: list[str] = []
     replicas = replica_nodes(projected)
-    for node in sorted(build_ha_model(projected).available_nodes or ()):
+    for node in sorted(build_ha_model(projected).available_nodes.or_else(())):
         report = simulate_scenario(projected, Scenario(lost=(node,)))
         managed = [guest for guest in report.guests if guest.under_ha]
         recovered = [guest for guest in managed if guest.fate is OutcomeKind.RECOVERED and guest.runs]

@@ -72,7 +72,7 @@ def selected_guests(facts: ClusterFacts, text: str) -> tuple[Guest, ...]:
 
 def is_managed(facts: ClusterFacts, guest: Guest) -> bool:
     """Check whether a guest is already an HA resource."""
-    return sid_of(guest) in (build_ha_model(facts).resources or {})
+    return sid_of(guest) in build_ha_model(facts).resources.or_else({})
 
 
 def supports_rules(facts: ClusterFacts) -> bool:
@@ -91,9 +91,9 @@ def plan_ha(facts: ClusterFacts, answers: HaAnswers) -> HaPlan:
     if answers.shutdown not in ("", *POLICIES):
         raise UsageError(f"shutdown must be one of {', '.join(POLICIES)}, not {answers.shutdown!r}")
     guests, current = selected_guests(facts, answers.guests), build_ha_model(facts)
-    if current.resources is None:
+    if not current.resources.is_read:
         raise Refused("the HA resource configuration could not be read")
-    new = [guest for guest in guests if sid_of(guest) not in (current.resources or {})]
+    new = [guest for guest in guests if sid_of(guest) not in (current.resources.value or {})]
     planned = [_add_stage(new, answers)] if new else []
     for add_stage in planned:
         stage_procedure(add_stage)
@@ -141,7 +141,7 @@ def _restricted(
         except Refused:
             # Rules and groups cannot be changed during an upgrade from Proxmox VE 8.
             continue
-        resources = build_ha_model(facts).resources or {}
+        resources = build_ha_model(facts).resources.or_else({})
         has_group = any(resources[sid_of(guest)].group for guest in guests)
         if stage and (has_group or any(conflict_findings(build_ha_model(facts), build_ha_model(updated)))):
             continue

@@ -39,7 +39,7 @@ def partly_replicated(
     Guests that are kept together must share one node affinity rule. They are yielded together, with their common nodes.
     """
     ha, replicas = build_ha_model(facts), replica_nodes(facts)
-    resources, companions = ha.resources or {}, placement_constraints(ha).together_with
+    resources, companions = ha.resources.or_else({}), placement_constraints(ha).together_with
     managed = {sid_of(guest): guest for guest in guest_inventory(facts).guests if sid_of(guest) in resources}
     handled: set[str] = set()
     for guest in selected:

@@ -21,7 +21,9 @@ def with_guests(facts: ClusterFacts, guests: Iterable[tuple[Guest, str]]) -> Clu
         sid_of(guest): HaResource(sid_of(guest), sid_of(guest)[:2], guest.vmid, state, None, None, None, None, "")
         for guest, state in guests
     }
-    return _with_ha_config(facts, replace(view, resources={**(view.resources or {}), **new}))
+    return _with_ha_config(
+        facts, replace(view, resources=view.resources.with_value({**view.resources.or_else({}), **new}))
+    )
 
 
 def with_rule(facts: ClusterFacts, name: str, settings: RuleSettings) -> ClusterFacts:
@@ -38,14 +40,14 @@ def _with_ha_config(facts: ClusterFacts, view: HaModel) -> ClusterFacts:
     """Return the facts with the HA configuration on every node replaced by that of *view*."""
     nodes = []
     for node in facts.nodes:
-        files = node.ha.files.value if node.ha else None
-        if node.ha and files:
+        files = node[HA].files.or_none
+        if node.has(HA) and files:
             files = replace(
                 files,
-                resources=replace(files.resources, value=tuple((view.resources or {}).values())),
-                rules=replace(files.rules, value=tuple(view.rules or ())),
-                groups=replace(files.groups, value=tuple((view.groups or {}).values())),
+                resources=files.resources.with_value(tuple(view.resources.or_else({}).values())),
+                rules=files.rules.with_value(tuple(view.rules.or_else(()))),
+                groups=files.groups.with_value(tuple(view.groups.or_else({}).values())),
             )
-            node = node.with_value(HA, replace(node.ha, files=replace(node.ha.files, value=files)))
+            node = node.with_value(HA, replace(node[HA], files=node[HA].files.with_value(files)))
         nodes.append(node)
     return replace(facts, nodes=tuple(nodes))

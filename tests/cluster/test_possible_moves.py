@@ -20,7 +20,7 @@ def due_moves(case: Case) -> set[tuple[int, str]]:
     ha = ha_model_of(case)
     states = {node: "maintenance" if node in case["drained"] else "online" for node in case["nodes"]}
     guests = {int(sid[3:]): (resource["node"], "qemu") for sid, resource in case["resources"].items()}
-    moves = possible_moves(replace(ha, node_states=states, guests=guests, manager_age=0.0))
+    moves = possible_moves(replace(ha, node_states=states, guests=ha.guests.with_value(guests), manager_age=0.0))
     return {(move.vmid, move.node) for move in moves if move.is_due}
 
 

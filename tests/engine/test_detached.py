@@ -74,7 +74,7 @@ class FakeNode:
         parsed = facts.parse_detached_tasks(
             Answers({name: Answer(result.returncode, result.stdout, result.stderr)}, 0.0, 0.0)
         )
-        assert parsed.value is not None, (parsed.problem, result)
+        assert parsed.or_none is not None, (parsed.problem, result)
         return parsed.value
 
 

@@ -81,7 +81,7 @@ def test_the_state_of_the_file_system_is_judged_as_root_sees_it(answer: str, sta
     world = World(1)
     world["pve01"].overrides["run-storage"] = (0, answer, "")
 
-    assert world.facts(RUN_STORAGE).nodes[0][RUN_STORAGE].value is state
+    assert world.facts(RUN_STORAGE).nodes[0][RUN_STORAGE].or_none is state
 
 
 @pytest.mark.parametrize(("answer", "code"), [(FULL, DISK_FULL), (READ_ONLY, ROOT_READ_ONLY)])

@@ -62,7 +62,7 @@ class FakeNode:
         result = self.run(facts.SOURCES[0].shell)
         answer = Answer(result.returncode, result.stdout.encode(), result.stderr.encode())
         parsed = facts.parse_detached_tasks(Answers({facts.SOURCES[0].name: answer}, 0.0, 0.0))
-        assert parsed.value is not None, (parsed.problem, result)
+        assert parsed.or_none is not None, (parsed.problem, result)
         return parsed.value
 
     def failures(self) -> list[str]:

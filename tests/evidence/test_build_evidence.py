@@ -39,7 +39,9 @@ def facts_of(cluster: World, *, unchanged: float = 300.0) -> ClusterFacts:
     facts = cluster.facts(HA, EVIDENCE)
     nodes = []
     for node in facts.nodes:
-        members = frozenset(member.nodeid for member in node.quorum.value.members) if node.quorum.value else frozenset()
+        members = (
+            frozenset(member.nodeid for member in node.quorum.value.members) if node.quorum.is_read else frozenset()
+        )
         nodes.append(node.with_value(EVIDENCE, Seen("journal", (Formation(NOW - unchanged, members),))))
     return replace(facts, nodes=tuple(nodes))
 
@@ -246,7 +248,7 @@ class TestSignsOfLife:
     def test_an_lrm_timestamp_that_changes_between_two_reads_is_a_sign_of_life(self, later: int, alive: bool) -> None:
         """The order of the two reads does not matter."""
         facts = facts_of(world())
-        files = facts.nodes[0].ha and facts.nodes[0].ha.files.value
+        files = facts.nodes[0][HA] and facts.nodes[0][HA].files.value
         assert files
         first = dict(files.lrms)["pve02"].value
         assert first

@@ -146,7 +146,7 @@ def test_the_monitor_keeps_the_first_lrm_status_so_that_a_later_update_is_detect
 
     lrm_status = cluster.observations(monitor).probed["pve01"].lrm_status
     assert lrm_status is not None
-    assert lrm_status.value is not None
+    assert lrm_status.or_none is not None
     assert lrm_status.value.timestamp == 17, "the current LRM status is compared with the first"
 
 

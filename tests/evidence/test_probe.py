@@ -101,7 +101,7 @@ class TestPeer:
         node = ScriptedVantagePoint({"agent-0": ("0", lrm_status, "")})
         probed = run_probes(node, build_probe_script([PVE02]), vantage="pve01", nonce="feedface")["alias02"]
         assert probed.lrm_status is not None
-        assert probed.lrm_status.value is not None
+        assert probed.lrm_status.or_none is not None
         assert probed.lrm_status.value.timestamp == 17
 
     def test_one_probe_script_returns_the_results_for_several_nodes(self) -> None:

@@ -37,7 +37,7 @@ def test_the_probe_finds_pmxcfs_anywhere_in_the_mount_table(tmp_path: Path, othe
     assert pmxcfs.pmxcfs(run_with([pmxcfs.PROBE], "pmxcfs", paths)).value == Pmxcfs(mounted, writable=mounted)
 
     (tmp_path / ".version").unlink()
-    assert (pmxcfs.pmxcfs(run_with([pmxcfs.PROBE], "pmxcfs", paths)).value is None) == mounted
+    assert (pmxcfs.pmxcfs(run_with([pmxcfs.PROBE], "pmxcfs", paths)).or_none is None) == mounted
 
 
 @pytest.mark.parametrize(

@@ -7,26 +7,56 @@ from collections import defaultdict
 import pytest
 
 from pvefleet.facts.base import BASE, QUORUM
+from pvefleet.facts.boot.next_boot import NEXT_BOOT
 from pvefleet.facts.cluster import script_for_sections
-from pvefleet.facts.cluster_facts import NodeFacts
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import HOST_RESOURCES, ROOM, STORAGES
+from pvefleet.facts.observation import ProblemKind, Unread, observations_at, observations_in
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import SETTINGS, SETTINGS_SOURCES
-from pvefleet.facts.section import ParsedSection, SectionNotRequested, all_sections
+from pvefleet.facts.section import ParsedSection, Section, all_sections
 from pvefleet.facts.sources import Source
 from tests.support.in_memory.world import make_storage_world
 
 
-def test_a_section_that_was_not_requested_raises_unless_it_is_read_with_get() -> None:
+def test_the_value_of_a_section_that_was_not_requested_raises_unless_a_fallback_is_named() -> None:
     node = make_storage_world(1).facts(HA).nodes[0]
 
-    assert node[HA] is node.get(HA) is node.ha
-    assert (node.get(ROOM), node.room) == (None, None)
-    with pytest.raises(SectionNotRequested, match="room"):
-        node[ROOM]
-    with pytest.raises(SectionNotRequested, match="ha"):
-        node.without(HA)[HA]
+    assert node[HA] is node.get(HA)
+    assert (node.has(ROOM), node.get(ROOM), node[ROOM].storages.or_else(())) == (False, None, ())
+    with pytest.raises(Unread, match="not requested by this command"):
+        _ = node[ROOM].storages.value
+    with pytest.raises(Unread, match="/etc/pve/ha could not be read"):
+        _ = node.without(HA)[HA].files.value
+
+
+def test_a_subset_of_a_section_supplies_its_value() -> None:
+    node = make_storage_world(1).facts(STORAGES).nodes[0]
+
+    assert node[ROOM] is node[STORAGES]
+    assert not node.has(HOST_RESOURCES)
+
+
+def test_a_node_that_is_not_in_the_inventory_is_unread() -> None:
+    node = make_storage_world(1).facts(HA).node("pve09")
+
+    assert not node.responded
+    for seen in (node.quorum, node[HA].files):
+        with pytest.raises(Unread, match="pve09: it is not listed"):
+            _ = seen.value
+
+
+def test_no_section_of_a_node_that_has_not_responded_has_a_value() -> None:
+    node = make_storage_world(1).facts().node("pve09")
+    sections = [section for section in all_sections().values() if isinstance(section, ParsedSection)]
+    values = {section.name: node[section] for section in sections}
+    parts = {name: value if isinstance(value, tuple) else (value,) for name, value in values.items()}
+
+    assert len(parts) > 50
+    assert [
+        (name, seen.source) for name in parts for part in parts[name] for seen in observations_in(part) if seen.is_read
+    ] == []
 
 
 def test_every_section_of_an_unreachable_node_is_unknown() -> None:
@@ -57,8 +87,12 @@ def test_sections_that_share_a_source_name_share_the_source() -> None:
     assert [name for name, versions in sources.items() if len(versions) > 1] == []
 
 
-def test_every_shorthand_attribute_names_a_parsed_section() -> None:
-    names = [name for attribute in vars(NodeFacts).values() for name in getattr(attribute, "names", ())]
+@pytest.mark.parametrize(
+    ("path", "section"),
+    [("guest_processes", GUESTS), ("replication.jobs", REPLICATION_CONFIG), ("next_boot", NEXT_BOOT), ("ha.files", HA)],
+)
+def test_a_path_in_the_subject_of_a_finding_names_an_observation_of_its_section(path: str, section: Section) -> None:
+    world = make_storage_world(1)
 
-    assert "ha" in names
-    assert [name for name in names if not isinstance(all_sections().get(name), ParsedSection)] == []
+    assert [seen.is_read for seen in observations_at(world.facts(section).nodes[0], (path,))][:1] == [True]
+    assert list(observations_at(world.facts().nodes[0], (path,))) == []

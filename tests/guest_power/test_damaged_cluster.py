@@ -203,7 +203,7 @@ def test_guest_ownership_checks_are_not_met_while_pmxcfs_is_stopped_on_a_node(tm
     stopped_pmxcfs(world)
     facts = world.facts()
 
-    assert gates.guest_owners(facts) is None
+    assert not gates.guest_owners(facts).is_read
     assert not gates.is_quorate_and_owners_agree(facts, node=DAMAGED).met
     assert not gates.no_longer_owns(facts, node=DAMAGED, vmids=(100,)).met
 

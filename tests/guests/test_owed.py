@@ -39,7 +39,7 @@ def world() -> World:
 
 
 def debts(world: World) -> dict[int, type] | None:
-    found = owed.owed_guests(world.facts(*owed.READS))
+    found = owed.owed_guests(world.facts(*owed.READS)).or_none
     return None if found is None else {vmid: type(debt) for vmid, debt in found.items()}
 
 
@@ -181,7 +181,7 @@ def test_the_status_leads_back_the_backup_job_of_a_deleted_guest(
 def test_discarding_the_hold_of_an_existing_guest_needs_the_confirmation_text(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    operator = StageOperator(stage_with_owed_guests(tmp_path), monkeypatch, confirms=False)
+    operator = StageOperator(stage_with_owed_guests(tmp_path), monkeypatch, confirms=False).or_none
     world = operator.stage.world
     operator.type("fab guest.start 102 --discard")
     assert isinstance(operator.last, Refused)
@@ -193,7 +193,7 @@ def test_discarding_the_hold_of_an_existing_guest_needs_the_confirmation_text(
 
 
 def test_discard_has_nothing_to_do_for_a_vmid_without_a_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    operator = StageOperator(stage_with_owed_guests(tmp_path), monkeypatch)
+    operator = StageOperator(stage_with_owed_guests(tmp_path), monkeypatch).or_none
 
     operator.type("fab guest.start 101,999 --discard")
     assert (operator.last.exit_code, operator.last.steps) == (0, ())

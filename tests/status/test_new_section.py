@@ -14,6 +14,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.pve.acme import ACME
 from pvefleet.facts.section import ParsedSection, SectionNotRequested
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.findings.kind import Kind
@@ -87,7 +88,10 @@ def test_a_health_check_that_reads_an_undeclared_section_raises(monkeypatch: pyt
 
 
 def test_a_check_that_reads_an_undeclared_section_by_attribute_raises(monkeypatch: pytest.MonkeyPatch) -> None:
-    add(HealthCheck(lambda facts: [DEGRADED.finding(node.name, "") for node in facts.nodes if node.acme]), monkeypatch)
+    add(
+        HealthCheck(lambda facts: [DEGRADED.finding(node.name, "") for node in facts.nodes if node[ACME].is_read]),
+        monkeypatch,
+    )
 
     with pytest.raises(SectionNotRequested, match="acme"):
         run_checks(fleet_of(cluster()))

@@ -116,7 +116,7 @@ def paste(world: World, command: str) -> Pasted:
         return Pasted(depth, (error.message,))
     reasons = _refusals_in(report)
     needs_lease = ns[tokens[0]].changes and "--plan" not in tokens
-    if needs_lease and any(node.held_run and node.held_run.value for node in world.facts(RUNS).nodes):
+    if needs_lease and any(node[RUNS].or_none for node in world.facts(RUNS).nodes):
         reasons += ("another run holds the lease",)
     return Pasted(depth, reasons, tuple(getattr(report, "findings", ())))
 

@@ -10,6 +10,7 @@ from parsers import ha_groups_cfg, ha_resources_cfg, ha_rules_cfg
 from parsers.manager_status import ManagerStatus, ServiceStatus
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.ha_placement.node_selection import Capacity, NodeLoads, placement_constraints
+from pvefleet.facts.observation import Seen
 from pvefleet.ha.forecast import PredictedOutcome, simulate_crm
 
 Case = dict[str, Any]
@@ -71,12 +72,12 @@ def ha_model_of(case: Case) -> HaModel:
         files=None,
         manager=ManagerStatus(case["nodes"][0], 1, (), (), (), None),
         manager_age=3.0,
-        resources={resource.sid: resource for resource in ha_resources_cfg.read(text)},
+        resources=Seen("resources.cfg", {resource.sid: resource for resource in ha_resources_cfg.read(text)}),
         services=services,
-        groups={group.name: group for group in ha_groups_cfg.read(case["groups"])},
-        rules=ha_rules_cfg.read(case["rules"]),
+        groups=Seen("groups.cfg", {group.name: group for group in ha_groups_cfg.read(case["groups"])}),
+        rules=Seen("rules.cfg", ha_rules_cfg.read(case["rules"])),
         node_states=dict.fromkeys(case["nodes"], "online"),
-        guests=None,
+        guests=Seen.derived("the guest list", None),
         lrms=(),
         major_versions=dict.fromkeys(case["nodes"], 9),
     )

@@ -89,11 +89,11 @@ def parse_neighbours(reading: NodeReading, contacted_as: str) -> Neighbours:
         raise Refused(f"{contacted_as} is not a Proxmox VE node: pveversion was not found", hint=hint)
     host = machine.parse_machine(answers, sent=reading.sent, received=reading.received)
     _require_no_timeout(contacted_as, reading, host)
-    if host.value is None:
+    if not host.is_read:
         raise NotUnderstood(f"the hostname of {contacted_as} could not be read")
     name = node_name(host.value.hostname)
     files = (corosync.conf_cluster(answers), corosync.conf_local(answers))
-    confs = [seen.value.conf for seen in files if seen.value]
+    confs = [seen.value.conf for seen in files if seen.or_none]
     if not confs:
         _require_no_timeout(contacted_as, reading, *files)
         for problem in (seen.problem for seen in files if seen.problem):
@@ -101,14 +101,14 @@ def parse_neighbours(reading: NodeReading, contacted_as: str) -> Neighbours:
                 raise NotUnderstood(f"corosync.conf on {contacted_as} could not be parsed: {problem.message}")
         return Neighbours(name, bmc=_bmc(answers))
     conf = max(confs, key=lambda candidate: candidate.config_version)
-    members = pmxcfs.members(answers).value
+    members = pmxcfs.members(answers).or_none
     ips = {member.name: member.ip or "" for member in members.nodes} if members else {}
     return Neighbours(
         name=name,
         cluster=conf.cluster_name,
         config_version=conf.config_version,
         nodes=tuple(Neighbour(node.name, node.addresses, ips.get(node.name, "")) for node in conf.nodes if node.name),
-        host_keys=answers.read("host-keys", "/etc/pve/nodes/*/ssh_known_hosts", _host_keys).value,
+        host_keys=answers.read("host-keys", "/etc/pve/nodes/*/ssh_known_hosts", _host_keys).or_none,
         bmc=_bmc(answers),
     )
 
@@ -133,6 +133,6 @@ def _host_keys(text: str) -> Mapping[str, tuple[str, ...]]:
 
 
 def _bmc(answers: Answers) -> str:
-    output = answers.read("bmc", "ipmitool lan print", str.strip).value or ""
+    output = answers.read("bmc", "ipmitool lan print", str.strip).or_none or ""
     address = output.partition("\n")[0].strip()
     return "" if address in _NO_ADDRESS else address

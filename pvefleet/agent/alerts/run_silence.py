@@ -11,7 +11,7 @@ from pvefleet.core.formatting import span
 from pvefleet.engine.announcement import MAX_SILENCE, Announced, Announcement
 from pvefleet.engine.journal import TAKEN
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.runs.held_run import HeldRun
+from pvefleet.facts.runs.held_run import RUNS, HeldRun
 from pvefleet.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED
 
 _CLOCK_TOLERANCE = 5.0
@@ -79,5 +79,5 @@ def _is_alive(facts: ClusterFacts, copy: AnnouncementCopy) -> bool:
 
 
 def _leases(facts: ClusterFacts, run: str) -> list[HeldRun]:
-    held = (node.held_run.value for node in facts.responding_nodes if node.held_run)
+    held = (node[RUNS].or_none for node in facts.responding_nodes if node.has(RUNS))
     return [lease for lease in held if lease is not None and lease.run == run]

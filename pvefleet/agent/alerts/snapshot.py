@@ -15,7 +15,9 @@ from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.host_health.hung_mounts import hung_storages, suspected_storages
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, observations_at, observations_in
+from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.findings.ceph import OSD_DOWN
 from pvefleet.findings.quorum import CLUSTER_PARTITIONED, QUORUM_LOST
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
@@ -84,12 +86,12 @@ def take_snapshot(
     locate = _Locator(facts)
     checked = with_run_liveness(facts, report.findings, announcements)
     open_ = [locate(finding) for finding in checked if finding.severity is not Severity.INFO]
-    has_open_run = any(node.held_run and node.held_run.value for node in facts.responding_nodes)
+    has_open_run = any(node[RUNS].or_none for node in facts.responding_nodes)
     open_ += map(locate, (*raised, *stopped_runbook_findings(runbooks, has_open_run=has_open_run)))
     waived = [locate(waived.finding) for waived in report.waived]
     expected = tuple(expected_now(facts, announcements))
     unexpected = {located.key for located in open_ if not is_expected(located, expected)}
-    machines = [node.machine.value for node in facts.responding_nodes if node.machine.value]
+    machines = [node.machine.value for node in facts.responding_nodes if node.machine.or_none]
     quorate = any(part.quorate for part in membership(facts).partitions)
     return Snapshot(
         cluster=report.cluster,
@@ -132,7 +134,7 @@ def is_cluster_readable(facts: ClusterFacts, observer: str) -> bool:
 
 
 def _has_just_booted(node: NodeFacts) -> bool:
-    return node.machine.value is not None and node.machine.value.uptime < _BOOT_SECONDS
+    return node.machine.is_read and node.machine.value.uptime < _BOOT_SECONDS
 
 
 def _gaps(facts: ClusterFacts) -> dict[str, frozenset[Gap]]:
@@ -159,7 +161,7 @@ class _Locator:
         view = replication_view(facts)
         names = [node.name for node in facts.nodes]
         self._by_subject: dict[str, set[str]] = {}
-        for vmid in view.guests or ():
+        for vmid in view.guests.or_else(()):
             self._by_subject |= {f"{prefix}{vmid}": {view.node_of(vmid) or ""} for prefix in ("", "vm:", "ct:")}
         for job in view.jobs:
             self._by_subject[job.id] = {view.node_of(job.guest) or "", job.source or "", job.target}
@@ -173,7 +175,7 @@ class _Locator:
             (OSD_DOWN, str(osd)): {host} for osd, host in osd_hosts(facts).items() if host in names
         }
         for node in facts.responding_nodes:
-            for storage in (node.room.storages.value or ()) if node.room else ():
+            for storage in node[ROOM].storages.or_else(()):
                 if storage.status == "inactive":
                     self._by_code.setdefault((STORAGE_NOT_ONLINE, storage.name), set()).add(node.name)
         for name, mounts in hung_storages(facts).items():

@@ -68,7 +68,7 @@ def _causes(facts: ClusterFacts) -> Sequence[Finding]:
         node
         for node in facts.nodes
         if (peer := members.by_name(node.name)) and node.name not in main.viewers and _is_alive(node)
-        if node.quorum.value or peer.nodeid not in main.members
+        if node.quorum.or_none or peer.nodeid not in main.members
     ]
     if not absent:
         return ()

@@ -78,7 +78,7 @@ def _prerequisite(facts: ClusterFacts, step: NextStep) -> Fix:
 
 def _restart_of_read_only_pmxcfs(facts: ClusterFacts) -> Fix:
     for node in facts.responding_nodes:
-        if node.is_known_quorate and (state := node.pmxcfs.value) and state.mounted and not state.writable:
+        if node.is_known_quorate and (state := node.pmxcfs.or_none) and state.mounted and not state.writable:
             return remark(f"/etc/pve on {node.name} is read-only"), *PMXCFS_READ_ONLY.finding(node.name, "").advice
     return ()
 

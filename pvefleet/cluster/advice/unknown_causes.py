@@ -38,7 +38,7 @@ def _with_failure(facts: ClusterFacts, finding: Finding) -> Finding:
     parts = re.split("[/:,]", finding.subject)
     name, places = "", {*parts, dict(finding.placeholders).get("node", "")}
     if kind is ObjectKind.VM:
-        owned = next((node.guests_owned.value.guests for node in facts.nodes if node.guests_owned.value), ())
+        owned = next((node.guests_owned.value.guests for node in facts.nodes if node.guests_owned.or_none), ())
         if guest := next((guest for guest in owned if str(guest.vmid) in parts), None):
             name, places = str(guest.vmid), {guest.node}
             kind = ObjectKind.CONTAINER if guest.type == "lxc" else kind

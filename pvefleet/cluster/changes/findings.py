@@ -16,6 +16,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.facts.changes.section import CHANGES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.node_logins import NODE_LOGINS
 from pvefleet.facts.pve.ssh_journal import SSH_JOURNAL
@@ -37,7 +38,7 @@ def _completed(facts: ClusterFacts, failure: Failure) -> Failure:
     for source in (node for node in facts.responding_nodes if node.name == failure.nodes[0]):
         is_transfer = failure.kind is ObjectKind.STORAGE and not failure.name and len(failure.nodes) == 2
         seen = source.get(NODE_LOGINS) if is_transfer else None
-        for login in (seen and seen.value) or ():
+        for login in (seen and seen.or_none) or ():
             if (login.status or login.greeting) and login.node in _pve_names(facts, failure.nodes[1:]):
                 return replace(failure, kind=ObjectKind.LOGIN, errors=(login.error, *failure.errors))
     if failure.kind in (ObjectKind.VM, ObjectKind.CONTAINER):
@@ -50,7 +51,7 @@ def _pve_names(facts: ClusterFacts, names: Sequence[str]) -> list[str]:
 
 
 def _used_by_guest(facts: ClusterFacts, vmid: str) -> Iterator[str]:
-    listings = (node.guests.files.value for node in facts.responding_nodes if node.guests)
+    listings = (node[GUEST_CONFIGS].files.or_none for node in facts.responding_nodes if node.has(GUEST_CONFIGS))
     files = (file for listing in listings if listing for file in listing.files)
     conf = next((file.conf for file in files if str(file.vmid) == vmid and file.conf), None)
     for _, value in conf.options if conf else ():
@@ -91,7 +92,7 @@ def with_suspect_evidence(facts: ClusterFacts, findings: Sequence[Finding]) -> t
 def _target_errors(facts: ClusterFacts, failure: Failure) -> Iterator[str]:
     for node in _nodes(facts, failure.nodes[1:]) if failure.kind is ObjectKind.LOGIN else ():
         seen = node.get(SSH_JOURNAL)
-        if error := first_specific_error((seen and seen.value) or ()):
+        if error := first_specific_error((seen and seen.or_none) or ()):
             yield f"journal of sshd on {node.name}: {error}"
 
 

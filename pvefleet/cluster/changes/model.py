@@ -52,7 +52,7 @@ class Difference:
 
 def node_states(facts: ClusterFacts) -> dict[str, NodeChanges]:
     """Return the section of each node that supplied it."""
-    return {node.name: seen.value for node in facts.nodes if (seen := node.get(CHANGES)) and seen.value}
+    return {node.name: seen.value for node in facts.nodes if (seen := node.get(CHANGES)) and seen.or_none}
 
 
 def cluster_changes(states: Mapping[str, NodeChanges]) -> list[Change]:

@@ -50,10 +50,10 @@ def possible_moves(ha: HaModel) -> frozenset[HaMove]:
 
 def moves_when_armed(ha: HaModel) -> frozenset[HaMove]:
     """Return the migrations that an armed HA may start: now, and once all nodes are online and all resources run."""
-    if not ha.resources:
+    if not ha.resources.or_none:
         return frozenset()
     constraints = placement_constraints(ha)
-    online = ha.nodes if ha.available_nodes is None else ha.available_nodes
+    online = ha.nodes if not ha.available_nodes.is_read else ha.available_nodes.value
     due = _moves(ha, constraints, online, is_due=True)
     later = _moves(ha, constraints, ha.nodes, is_due=False)
     return frozenset((*due, *later, *_queued_moves(ha, constraints)))
@@ -63,7 +63,7 @@ def _moves(ha: HaModel, constraints: PlacementConstraints, nodes: frozenset[str]
     in_maintenance = {node for node, state in ha.node_states.items() if state == "maintenance"}
     load = NodeLoads(nodes - in_maintenance)
     requests, vmids = {}, {}
-    for sid, resource in (ha.resources or {}).items():
+    for sid, resource in ha.resources.or_else({}).items():
         owner, service = ha.owner(resource.vmid), ha.services.get(sid)
         if owner is None or owner[0] not in nodes | in_maintenance:
             continue
@@ -122,13 +122,13 @@ def _is_balanced(ha: HaModel, sid: str) -> bool:
 
 def _queued_moves(ha: HaModel, constraints: PlacementConstraints) -> Iterator[HaMove]:
     """Yield the migrations in the CRM's queue, where they wait while its service is stopped."""
-    queue = ha.files.commands.value if ha.files else None
+    queue = ha.files.commands.or_none if ha.files else None
     for line in queue.lines if queue else ():
         verb, *arguments = line.split() or [""]
         if verb not in ("migrate", "relocate") or len(arguments) != 2:
             continue
         sid, node = arguments
         for mover in constraints.together_with.get(sid, (sid,)):
-            resource = (ha.resources or {}).get(mover)
+            resource = ha.resources.or_else({}).get(mover)
             if resource and resource.state != "ignored":
                 yield HaMove(resource.vmid, node, MoveCause.COMMAND, is_due=True)

@@ -16,7 +16,7 @@ _AFFINITY = {"positive": True, "negative": False, None: True}
 def all_constraints(view: HaModel) -> tuple[Constraint, ...]:
     """Return the groups, then the rules, in the order of their files."""
     members: dict[str, list[str]] = defaultdict(list)
-    for resource in (view.resources or {}).values():
+    for resource in view.resources.or_else({}).values():
         if resource.group:
             members[resource.group].append(resource.sid)
     groups = [
@@ -33,7 +33,7 @@ def all_constraints(view: HaModel) -> tuple[Constraint, ...]:
             failback=not group.nofailback,
             comment=group.comment,
         )
-        for group in (view.groups or {}).values()
+        for group in view.groups.or_else({}).values()
     ]
     rules = [
         Constraint(
@@ -49,7 +49,7 @@ def all_constraints(view: HaModel) -> tuple[Constraint, ...]:
             failback=None,
             comment=rule.comment,
         )
-        for rule in view.rules or ()
+        for rule in view.rules.or_else(())
     ]
     return (*groups, *rules)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from pvefleet.facts.cluster_facts import NodeFacts
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 
 Address = IPv4Address | IPv6Address
 
@@ -19,7 +20,7 @@ def parse_address(text: str) -> Address | None:
 
 def own_addresses(node: NodeFacts) -> dict[Address, int]:
     """Map the node's interface addresses, except loopback, to their MTU. Requires the PREFLIGHT section."""
-    interfaces = node.preflight.interfaces.value if node.preflight else None
+    interfaces = node[PREFLIGHT].interfaces.or_none
     mtus = {
         parse_address(entry.address): interface.mtu for interface in interfaces or () for entry in interface.addresses
     }
@@ -32,9 +33,7 @@ def find_own_address(node: NodeFacts, text: str) -> Address | None:
     *text* is an IP address or a host name as the node resolves it, because corosync.conf allows both.
     """
     address = parse_address(text)
-    resolved = {
-        lookup.name: lookup.addresses for lookup in (node.preflight.names.value if node.preflight else None) or ()
-    }
+    resolved = {lookup.name: lookup.addresses for lookup in node[PREFLIGHT].names.or_else(())}
     candidates = [address] if address else [parse_address(result) for result in resolved.get(text, ())]
     own = own_addresses(node)
     return next((candidate for candidate in candidates if candidate in own), None)

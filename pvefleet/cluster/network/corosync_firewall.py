@@ -47,7 +47,7 @@ class LinkFilter:
 def link_filters(network: NodeNetwork, firewall: Firewall) -> Iterator[LinkFilter]:
     """Yield the filter for each link and peer whose addresses are known."""
     node, rules = network.node, RuleSet(firewall)
-    file = node.conf_running_file.value or node.conf_cluster_file.value
+    file = node.conf_running_file.or_none or node.conf_cluster_file.or_none
     for link, own in network.link_addresses.items():
         if file is None or len(own) != 1 or (firewall.nftables and _port(file.conf, link) in _NFTABLES_PORTS):
             continue

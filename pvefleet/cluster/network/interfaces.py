@@ -9,6 +9,7 @@ from enum import StrEnum
 from parsers.ip_addr import Interface
 from pvefleet.cluster.network.addresses import parse_address
 from pvefleet.facts.cluster_facts import NodeFacts
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import CONFIG_FILE, NetworkConfig, NetworkFacts, by_any_name
 from pvefleet.facts.isolation import network_of
 
@@ -53,8 +54,8 @@ class NodeNetwork:
 
     def __init__(self, node: NodeFacts, facts: NetworkFacts, interfaces: tuple[Interface, ...]) -> None:
         self.node, self.interfaces = node, interfaces
-        self.config = (facts.files.value.current if facts.files.value else None) or _NO_CONFIG
-        self._resolved = {lookup.name: lookup.addresses for lookup in facts.names.value or ()}
+        self.config = (facts.files.value.current if facts.files.or_none else None) or _NO_CONFIG
+        self._resolved = {lookup.name: lookup.addresses for lookup in facts.names.or_else(())}
         self._by_name = by_any_name(interfaces)
         self._ports: dict[str, list[str]] = {}
         for interface in interfaces:
@@ -74,7 +75,7 @@ class NodeNetwork:
     @property
     def link_addresses(self) -> dict[int, tuple[str, ...]]:
         """The addresses of each corosync link of the node, by link number; none for a name that was not resolved."""
-        file = self.node.conf_running_file.value or self.node.conf_cluster_file.value
+        file = self.node.conf_running_file.or_none or self.node.conf_cluster_file.or_none
         entries = (entry for entry in (file.conf.nodes if file else ()) if entry.name == self.node.pve_name)
         return {link: self.resolve(address) for entry in entries for link, address in entry.addresses}
 
@@ -198,12 +199,12 @@ class NodeNetwork:
 def node_network(node: NodeFacts) -> NodeNetwork | None:
     """Return the network of *node*, or None if its interfaces were not read."""
     facts = network_of(node)
-    return NodeNetwork(node, facts, facts.interfaces.value) if facts and facts.interfaces.value else None
+    return NodeNetwork(node, facts, facts.interfaces.value) if facts and facts.interfaces.or_none else None
 
 
 def running_guests(node: NodeFacts) -> list[int]:
     """Return the VMIDs of the guests that are known to run on *node*."""
-    processes = node.guest_processes.value if node.guest_processes else None
+    processes = node[GUESTS].processes.or_none
     return sorted(processes.running) if processes else []
 
 

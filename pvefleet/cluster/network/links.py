@@ -9,7 +9,7 @@ from pvefleet.cluster.membership import Membership, Peer
 from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.host.health import LinkDrop, LinkTrouble
+from pvefleet.facts.host.health import HEALTH, LinkDrop, LinkTrouble
 from pvefleet.findings.links import LINK_DOWN
 
 _DownLinks = dict[frozenset[str], list[LinkRow]]
@@ -45,7 +45,7 @@ def _link_row(node: NodeFacts | None, source: Peer, target: Peer, number: int) -
 
 def link_state(node: NodeFacts | None, nodeid: int, number: int) -> LinkState:
     """Return the state that *node* reports for its link *number* to the member *nodeid*."""
-    status = node.links.value if node else None
+    status = node.links.or_none if node else None
     if status is None:
         return LinkState.UNKNOWN
     peers = (peer for link in status.links if link.number == number for peer in link.peers)
@@ -56,7 +56,7 @@ def link_state(node: NodeFacts | None, nodeid: int, number: int) -> LinkState:
 
 
 def _mtu(node: NodeFacts | None, nodeid: int, number: int) -> int | None:
-    reach = node.reach.value if node and node.reach else None
+    reach = node.reach.or_none if node and node.reach else None
     links = (link for peer in (reach.peers if reach else ()) if peer.nodeid == nodeid for link in peer.links)
     return next((link.mtu for link in links if link.number == number and link.connected), None)
 
@@ -155,9 +155,9 @@ def _is_due_to_peer_restart(drop: LinkDrop, offset: float, starts: Sequence[floa
 
 def _corosync_start_times(node: NodeFacts | None) -> tuple[float, ...]:
     """Return the times at which corosync was started on *node*, converted to the local clock."""
-    trouble = node.health.trouble.value if node and node.health else None
+    trouble = node[HEALTH].trouble.or_none if node else None
     return tuple(start - _clock_offset(node) for start in trouble.starts) if node and trouble else ()
 
 
 def _clock_offset(node: NodeFacts) -> float:
-    return node.machine.value.clock_offset if node.machine.value else 0.0
+    return node.machine.value.clock_offset if node.machine.or_none else 0.0

@@ -12,13 +12,14 @@ from pvefleet.cluster.network.interfaces import NodeNetwork, node_network
 from pvefleet.core.advice import Fix, pvefleet_step, remark
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.runs.held_run import RUNS
 
 _LINK_NUMBERS = range(8)
 
 
 def spare_network_fix(facts: ClusterFacts) -> Fix:
     """Return the step that adds a link on a subnet that all nodes share; empty if that is not possible now."""
-    is_leased = any(node.held_run and node.held_run.value for node in facts.responding_nodes)
+    is_leased = any(node[RUNS].or_none for node in facts.responding_nodes)
     if is_leased or not is_split_without_quorum(facts):
         return ()
     peers = membership(facts).peers

@@ -66,7 +66,7 @@ class LinkPath:
     @property
     def is_connected(self) -> bool:
         """Whether corosync's own heartbeats pass."""
-        quorum = self.peer.node.quorum.value
+        quorum = self.peer.node.quorum.or_none
         return quorum is not None and link_state(self.own.node, quorum.nodeid, self.link) is LinkState.CONNECTED
 
     @property

@@ -14,6 +14,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.node_name import node_name
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.observation import NOT_KEPT, Problem, ProblemKind, Seen
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.health import CLOCK_OUT_OF_SYNC, PVE_VERSIONS_DIFFER
@@ -33,7 +34,7 @@ def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield from _hostname_findings(facts, node)
         yield from _source_findings(node)
     yield from clock_findings(facts)
-    versions = {node.name: node.version.value.version for node in facts.responding_nodes if node.version.value}
+    versions = {node.name: node.version.value.version for node in facts.responding_nodes if node.version.or_none}
     if len(set(versions.values())) > 1:
         evidence = [f"{name} {version}" for name, version in versions.items()]
         message = "the nodes run different versions of Proxmox VE"
@@ -52,15 +53,15 @@ def _pmxcfs_findings(node: NodeFacts) -> Iterator[Finding]:
             yield PMXCFS_HANGS.finding(node.name, message, lines, fix=fix or _RESTART_PMXCFS)
         else:
             yield PMXCFS_HANGS.finding(node.name, message, lines).from_timeouts([state.source])
-    elif state.value and not state.value.mounted:
+    elif state.or_none and not state.value.mounted:
         message = f"pmxcfs is not running on {node.name}"
         yield PMXCFS_NOT_RUNNING.finding(node.name, message, ["/etc/pve is not mounted"])
-    elif state.value and not state.value.writable and node.quorum.value and node.quorum.value.quorate:
+    elif state.or_none and not state.value.writable and node.quorum.or_none and node.quorum.value.quorate:
         yield PMXCFS_READ_ONLY.finding(node.name, f"/etc/pve on {node.name} is read-only although the node is quorate")
 
 
 def _hostname_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
-    machine = node.machine.value
+    machine = node.machine.or_none
     if machine and not facts.here and node_name(machine.hostname) != node.expected_name:
         yield _wrong_hostname_finding(node, machine.hostname)
 
@@ -70,7 +71,7 @@ _CHECK_AGAIN = (pvefleet_step("Then check again", "pvefleet -H {subject} cluster
 
 def _wrong_hostname_finding(node: NodeFacts, host_name: str) -> Finding:
     """Return the finding that the hostname differs from hosts.toml. The node's nodelist shows which one is wrong."""
-    file, actual_name = node.conf_running_file.value or node.conf_cluster_file.value, node_name(host_name)
+    file, actual_name = node.conf_running_file.or_none or node.conf_cluster_file.or_none, node_name(host_name)
     members = {entry.name for entry in file.conf.nodes} if file else set()
     match (actual_name in members, node.expected_name in members):
         case (True, True):
@@ -123,7 +124,7 @@ _RESTORE_CONF = (
 def invalid_conf_files(node: NodeFacts) -> list[Seen[Any]]:
     """Return the copies of corosync.conf that cannot be parsed, unless corosync is known to accept them."""
     local, shared = node.conf_running_file, node.conf_cluster_file
-    verdict = node.health.conf_test.value if node.health else None
+    verdict = node[HEALTH].conf_test.or_none
     accepted = local.problem if verdict and verdict.valid else None
     return [file for file in (local, shared) if file.kind is ProblemKind.NOT_UNDERSTOOD and file.problem != accepted]
 
@@ -192,17 +193,19 @@ def pmxcfs_connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _is_pmxcfs_responding(node: NodeFacts) -> bool:
-    return bool(node.pmxcfs.value and node.pmxcfs.value.mounted and node.quorum.value)
+    return bool(node.pmxcfs.or_none and node.pmxcfs.value.mounted and node.quorum.or_none)
 
 
 def _has_current_member_list(node: NodeFacts) -> bool:
-    return bool(_is_pmxcfs_responding(node) and node.quorum.value and node.quorum.value.quorate and node.members.value)
+    return bool(
+        _is_pmxcfs_responding(node) and node.quorum.or_none and node.quorum.value.quorate and node.members.or_none
+    )
 
 
 def _lists_as_offline(viewer: NodeFacts, node: NodeFacts) -> bool:
     """Return whether *node* is offline for the viewer's pmxcfs although it is a member for the viewer's corosync."""
-    quorum, own = viewer.quorum.value, node.quorum.value
-    if viewer.members.value is None or quorum is None or own is None:
+    quorum, own = viewer.quorum.or_none, node.quorum.or_none
+    if not viewer.members.is_read or quorum is None or own is None:
         return False
     offline = {member.nodeid for member in viewer.members.value.nodes if not member.online}
     return own.nodeid in offline and own.nodeid in {member.nodeid for member in quorum.members}
@@ -231,7 +234,7 @@ def clock_findings(facts: ClusterFacts) -> Iterator[Finding]:
     clocks = {
         node.name: _Clock(machine.clock_offset, machine.clock_uncertainty)
         for node in facts.responding_nodes
-        if (machine := node.machine.value)
+        if (machine := node.machine.or_none)
     }
     reference = _reference_clock(clocks, limit)
     wrong = {name: clock for name, clock in clocks.items() if not clock.agrees_with(reference, limit)}

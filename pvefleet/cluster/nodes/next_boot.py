@@ -7,16 +7,14 @@ from collections.abc import Iterator
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.node import VIA_LOCAL
-from pvefleet.facts.boot.next_boot import kernel_sort_key
+from pvefleet.facts.boot.next_boot import NEXT_BOOT, kernel_sort_key
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.reboots import NEWER_KERNEL_INSTALLED
 
 
 def kernel_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each node that would boot a newer kernel. An older kernel is assumed to be pinned."""
-    boots = {
-        node.name: node.next_boot.value for node in facts.responding_nodes if node.next_boot and node.next_boot.value
-    }
+    boots = {node.name: node[NEXT_BOOT].value for node in facts.responding_nodes if node[NEXT_BOOT].or_none}
     pending = {
         name: boot for name, boot in boots.items() if kernel_sort_key(boot.kernel) > kernel_sort_key(boot.running)
     }
@@ -29,8 +27,7 @@ def kernel_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def runs_on_or_through(facts: ClusterFacts, node: str) -> bool:
     """Return whether this process runs on *node* or connects through it."""
     return any(
-        node_facts.via == VIA_LOCAL
-        or (node_facts.next_boot and node_facts.next_boot.value and node_facts.next_boot.value.client_is_on_node)
+        node_facts.via == VIA_LOCAL or (node_facts[NEXT_BOOT].or_none and node_facts[NEXT_BOOT].value.client_is_on_node)
         for node_facts in facts.responding_nodes
         if node_facts.name == node
     )
@@ -38,8 +35,8 @@ def runs_on_or_through(facts: ClusterFacts, node: str) -> bool:
 
 def can_observe_reboot(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that this process would survive a reboot of *node* and could observe its return."""
-    seen = next((node_facts.next_boot for node_facts in facts.responding_nodes if node_facts.name == node), None)
-    if seen is None or seen.value is None:
+    seen = next((node_facts.get(NEXT_BOOT) for node_facts in facts.responding_nodes if node_facts.name == node), None)
+    if seen is None or not seen.is_read:
         return unmet(f"could not determine whether this command runs on {node} or connects through it")
     if runs_on_or_through(facts, node):
         return failed_permanently(

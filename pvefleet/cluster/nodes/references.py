@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.pve.mentions import Mention
+from pvefleet.facts.pve.mentions import MENTIONS, Mention
 
 REPLICATION_CFG = "replication.cfg"
 
@@ -18,9 +18,9 @@ def find_node_references(facts: ClusterFacts, pve_name: str, read_from: Collecti
     The lines come from the first node in *read_from* that was read. Requires the MENTIONS section.
     """
     copies = [
-        node.mentions.value
+        node[MENTIONS].references.value
         for node in facts.responding_nodes
-        if node.name in read_from and node.mentions and node.mentions.value
+        if node.name in read_from and node[MENTIONS].references.or_none
     ]
     own = f"nodes/{pve_name}/"
     lines = copies[0].lines if copies else ()

@@ -16,6 +16,7 @@ from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.config import NODE_WITHOUT_CLUSTER
 from pvefleet.findings.joining import NODE_REINSTALLED
 
@@ -27,9 +28,9 @@ def reinstalled_nodes(facts: ClusterFacts) -> Mapping[str, tuple[int, ...]]:
     """Map each reinstalled member to the VMIDs that the cluster still assigns to it."""
     outside = hosts_outside_cluster(facts)
     members = [node for node in facts.responding_nodes if node.name not in outside]
-    members.sort(key=lambda node: not (node.quorum.value and node.quorum.value.quorate))
-    guests = next((node.guests_owned.value.guests for node in members if node.guests_owned.value), ())
-    files = (node.replication.jobs.value for node in members if node.replication)
+    members.sort(key=lambda node: not (node.quorum.or_none and node.quorum.value.quorate))
+    guests = next((node.guests_owned.value.guests for node in members if node.guests_owned.or_none), ())
+    files = (node[REPLICATION].jobs.or_none for node in members if node.has(REPLICATION))
     jobs = next((file.jobs for file in files if file), ())
     found = {}
     for node in facts.responding_nodes:
@@ -71,7 +72,7 @@ def with_rejoin_as_fix(facts: ClusterFacts, members: Membership, finding: Findin
 
 def _disk_evidence(node: NodeFacts, vmids: Sequence[int]) -> Iterator[str]:
     """Yield which guests have ZFS volumes on *node*, by the volumes' names. The preflight checks each disk."""
-    names = node.replication.disks.value if node.replication else None
+    names = node[REPLICATION].disks.or_none
     if names is None:
         return
     owners = {int(match[1]) for name in names if (match := _DISK_OWNER.search(name))}

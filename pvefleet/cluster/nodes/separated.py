@@ -21,8 +21,8 @@ def has_kept_cluster_files(facts: ClusterFacts, node: NodeFacts) -> bool:
     record = newest_corosync_conf(facts)
     if record is None or not in_no_cluster(node):
         return False
-    guests = node.guests_owned.value.guests if node.guests_owned.value else ()
-    directories = {*((node.folders.value or ()) if node.folders else ()), *(guest.node for guest in guests)}
+    guests = node.guests_owned.value.guests if node.guests_owned.or_none else ()
+    directories = {*(node.folders.or_else(()) if node.folders else ()), *(guest.node for guest in guests)}
     if any(entry.name in directories for entry in record.conf.nodes if entry.name != node.pve_name):
         return True
     vmids, outside = {guest.vmid for guest in guests}, hosts_outside_cluster(facts)
@@ -30,7 +30,7 @@ def has_kept_cluster_files(facts: ClusterFacts, node: NodeFacts) -> bool:
         set(node.fingerprint.authorities) & set(member.fingerprint.authorities)
         and any(guest.vmid in vmids for guest in member.guests_owned.value.guests)
         for member in facts.responding_nodes
-        if member.name not in outside and member.guests_owned.value
+        if member.name not in outside and member.guests_owned.or_none
     )
 
 
@@ -46,7 +46,7 @@ def separated_nodes(facts: ClusterFacts) -> frozenset[str]:
 
 def separation_finding(node: NodeFacts) -> Finding:
     """Return the finding for one of the :func:`separated_nodes`."""
-    guests = node.guests_owned.value.guests if node.guests_owned.value else ()
+    guests = node.guests_owned.value.guests if node.guests_owned.or_none else ()
     evidence = [f"{node.name} has no corosync.conf, but has kept the cluster's other files in /etc/pve"]
     if own := sorted(guest.vmid for guest in guests if guest.node == node.pve_name):
         evidence.append(f"guests that {node.name} can run without the cluster: {listed(own)}")

@@ -26,7 +26,7 @@ def may_log_in(source: SshKeys, target: SshKeys, names: Collection[str]) -> bool
 
 def host_key_findings(node: NodeFacts) -> Iterator[Finding]:
     """Yield a finding if the host key that the cluster has stored for *node* is outdated."""
-    if node.host_key_known is not None and node.host_key_known.value is False:
+    if node.host_key_known is not None and node.host_key_known.or_none is False:
         file = f"/etc/pve/nodes/{node.pve_name}/ssh_known_hosts"
         yield CLUSTER_HOST_KEY_OUTDATED.finding(
             node.name, f"the SSH host key that the cluster has stored for {node.name} is outdated", [file]

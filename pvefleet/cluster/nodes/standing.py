@@ -58,7 +58,9 @@ def without_unjoined_nodes(facts: ClusterFacts, *, keep: Collection[str] = ()) -
     cluster. The nodes whose names in hosts.toml are in *keep* are always kept.
     """
     files = [
-        file for node in facts.responding_nodes for file in (node.conf_cluster_file.value, node.conf_running_file.value)
+        file
+        for node in facts.responding_nodes
+        for file in (node.conf_cluster_file.or_none, node.conf_running_file.or_none)
     ]
     named = {node.name for file in files if file is not None for node in file.conf.nodes}
     kept = tuple(node for node in facts.nodes if node.pve_name in named or node.name in keep)

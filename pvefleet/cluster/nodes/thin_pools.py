@@ -58,7 +58,7 @@ class PoolFault:
 def pool_faults(node: NodeFacts) -> Iterator[PoolFault]:
     """Yield the fault of each thin pool of *node* that has one; none if MAPPED_DEVICES was not read."""
     seen = node.get(POOLS_OF_PAUSED_VMS) or node.get(MAPPED_DEVICES)
-    for pool in seen.value.thin_pools if seen and seen.value else ():
+    for pool in seen.value.thin_pools if seen and seen.or_none else ():
         if fault := _fault(pool):
             yield PoolFault(node.name, pool, *fault)
 
@@ -73,7 +73,7 @@ def stopped_storages(facts: ClusterFacts, node: str) -> Mapping[str, PoolFault]:
     """Return the storages whose thin pool on *node* stops writes. *facts* need storage.cfg and MAPPED_DEVICES."""
     owner = facts.responding_node(node)
     faults = {fault.name: fault for fault in stopped_pools(owner)} if owner else {}
-    defined = (replication_view(facts).storages or {}) if faults else {}
+    defined = replication_view(facts).storages.or_else({}) if faults else {}
     pools = {name: thin_pool_of(storage) for name, storage in defined.items()}
     return {name: faults[pool] for name, pool in pools.items() if pool in faults}
 

@@ -136,7 +136,7 @@ def failed_units(node: NodeFacts) -> list[str]:
 
 def _journals(node: NodeFacts) -> dict[str, tuple[JournalEntry, ...]]:
     seen = node.get(UNIT_JOURNALS)
-    return dict(seen.value or {}) if seen else {}
+    return dict(seen.or_else({})) if seen else {}
 
 
 def _with_reason(facts: ClusterFacts, finding: Finding) -> Finding:
@@ -249,7 +249,7 @@ def _quorate_peer_with_pmxcfs(facts: ClusterFacts, node: NodeFacts) -> str:
     """Return a node in the same quorate partition whose /etc/pve is writable; empty if there is none."""
     main = membership(facts).main
     viewers = main.viewers if main and main.quorate and node.name in main.viewers else ()
-    writable = (peer for peer in facts.responding_nodes if peer.pmxcfs.value and peer.pmxcfs.value.writable)
+    writable = (peer for peer in facts.responding_nodes if peer.pmxcfs.or_none and peer.pmxcfs.value.writable)
     return next((peer.name for peer in writable if peer.name in viewers), "")
 
 

@@ -202,22 +202,22 @@ def _recovered_by_ha(facts: ClusterFacts) -> set[int] | None:
     """
     ha = build_ha_model(facts)
     in_error = {sid for sid, service in ha.services.items() if service.state == "error"}
-    if ha.resources is None:
+    if not ha.resources.is_read:
         return None
-    resources = ha.resources.values()
+    resources = ha.resources.value.values()
     return {resource.vmid for resource in resources if resource.state != "ignored" and resource.sid not in in_error}
 
 
 def _is_quorum_forced(facts: ClusterFacts, membership: Membership) -> bool:
     """Check that expected votes were lowered. A node that returns may then overwrite the cluster's /etc/pve."""
     votes = sum(peer.votes for peer in membership.peers)
-    return any(peer.quorum.value and peer.quorum.value.expected_votes < votes for peer in facts.responding_nodes)
+    return any(peer.quorum.or_none and peer.quorum.value.expected_votes < votes for peer in facts.responding_nodes)
 
 
 def _guests_of(facts: ClusterFacts, node: NodeFacts) -> dict[int, str]:
     """Return the type of each guest of an unread node by VMID, from any other node's guest list."""
     for other in facts.responding_nodes:
-        owned = other.guests_owned.value
+        owned = other.guests_owned.or_none
         if owned is not None:
             return {guest.vmid: guest.type for guest in owned.guests if guest.node == node.pve_name}
     return {}

@@ -9,6 +9,7 @@ from pvefleet.core.formatting import size
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.usage import ROOT_DISK
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
+from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.pmxcfs import PMXCFS_REJECTS_WRITES
 from pvefleet.findings.storage import FULL_DISK_RESETS_NODE
 
@@ -40,18 +41,18 @@ def is_reset_by_full_disk(node: NodeFacts) -> bool:
 
 def reset_warning(node: NodeFacts) -> str:
     """Return the end of a message about a node that cannot write; empty unless its watchdog is known to be armed."""
-    watchdog = node.ha.watchdog.value if node.ha else None
+    watchdog = node[HA].watchdog.or_none
     return "; the HA watchdog is armed, so a reset is imminent" if watchdog and watchdog.armed else ""
 
 
 def _logged_error(node: NodeFacts) -> list[str]:
     seen = node.get(DATABASE_ERROR)
-    return [f"pmxcfs logged: {seen.value}"] if seen and seen.value else []
+    return [f"pmxcfs logged: {seen.value}"] if seen and seen.or_none else []
 
 
 def _exhaustion(node: NodeFacts) -> str:
     seen = node.get(ROOT_DISK)
-    disk = seen.value if seen else None
+    disk = seen.or_none if seen else None
     if disk and disk.space.total and disk.space.free < _EXHAUSTED_BYTES:
         return f"{size(disk.space.free)} free"
     return "no free inodes" if disk and disk.inodes.total and not disk.inodes.free else ""

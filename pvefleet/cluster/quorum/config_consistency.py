@@ -25,7 +25,7 @@ from pvefleet.findings.config import (
 
 def running_config_version(node: NodeFacts) -> int | None:
     """Return the config_version that the node's corosync runs, or None if it was not read."""
-    return node.cmap.value.int("totem.config_version") if node.cmap.value else None
+    return node.cmap.value.int("totem.config_version") if node.cmap.or_none else None
 
 
 def agreed_config_version(facts: ClusterFacts) -> int | None:
@@ -50,7 +50,7 @@ def config_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     if outdated:
         evidence = [f"{name} runs config version {version}" for name, version in versions.items()]
         message = "the nodes run different versions of corosync.conf"
-        files = {node.name: node.conf_running_file.value for node in facts.responding_nodes}
+        files = {node.name: node.conf_running_file.or_none for node in facts.responding_nodes}
         file = files[outdated[0]]
         fix: Fix = ()
         if file is not None and file.conf.config_version == max(versions.values()):
@@ -70,7 +70,7 @@ def _file_findings(node: NodeFacts, *, outdated_reported: bool) -> Iterator[Find
 
     *outdated_reported* means that another finding already reports that the node runs an older version.
     """
-    local_file, cluster_file = node.conf_running_file.value, node.conf_cluster_file.value
+    local_file, cluster_file = node.conf_running_file.or_none, node.conf_cluster_file.or_none
     running = running_config_version(node)
     if local_file and cluster_file and local_file.digest != cluster_file.digest:
         evidence = [
@@ -93,13 +93,13 @@ def _leftover_directory_findings(facts: ClusterFacts, membership: Membership) ->
         for node in facts.responding_nodes
         if facts.is_config_only or (node.name in viewers and node.is_known_quorate)
     ]
-    source = next((node for node in quorate_nodes if node.folders and node.folders.value), None)
-    if record is None or source is None or source.folders is None or source.folders.value is None:
+    source = next((node for node in quorate_nodes if node.folders and node.folders.or_none), None)
+    if record is None or source is None or source.folders is None or not source.folders.is_read:
         return
     # A renamed node creates a directory for its new name. The fix for that is to restore the hostname first.
-    live = {node_name(node.machine.value.hostname) for node in facts.responding_nodes if node.machine.value}
+    live = {node_name(node.machine.value.hostname) for node in facts.responding_nodes if node.machine.or_none}
     for name in sorted(set(source.folders.value) - live - {node.name for node in record.conf.nodes}):
-        owned = source.guests_owned.value.guests if source.guests_owned.value else ()
+        owned = source.guests_owned.value.guests if source.guests_owned.or_none else ()
         guests = ", ".join(str(guest.vmid) for guest in owned if guest.node == name)
         message = f"/etc/pve/nodes/{name} exists, but {name} is not a node of the cluster"
         evidence = [f"guest configurations in this directory: {guests}"] if guests else []

@@ -37,7 +37,7 @@ def main_quorum_status(facts: ClusterFacts) -> QuorumStatus | None:
     """Return the quorum status that the first node of the main partition reports."""
     members = membership(facts)
     viewers = members.main.viewers if members.main else ()
-    return next((node.quorum.value for node in facts.responding_nodes if node.name in viewers), None)
+    return next((node.quorum.or_none for node in facts.responding_nodes if node.name in viewers), None)
 
 
 def expected_votes_findings(facts: ClusterFacts, wanted: int) -> Iterator[Finding]:
@@ -87,7 +87,7 @@ def are_confirmed_down(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
 
 def has_expected_votes(facts: ClusterFacts, *, votes: int, names: Sequence[str]) -> Verdict:
     """Check that every node in *names* reports *votes* as its expected votes."""
-    views = {node.name: node.quorum.value for node in facts.nodes}
+    views = {node.name: node.quorum.or_none for node in facts.nodes}
     for name in names:
         status = views.get(name)
         if status is None:
@@ -114,7 +114,7 @@ def qdevice_has_votes(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     if configured_votes(facts) == sum(peer.votes for peer in membership(facts).peers):
         return MET
     for node in facts.nodes:
-        if node.name in names and node.cmap.value and node.cmap.value.int("quorum.device.votes") == 0:
+        if node.name in names and node.cmap.or_none and node.cmap.value.int("quorum.device.votes") == 0:
             return unmet(f"the votes of the QDevice are set to 0 on {node.name}")
     return MET
 
@@ -127,7 +127,7 @@ def were_expected_votes_reset(facts: ClusterFacts, *, votes: int) -> bool:
 
 def are_nodes_quorate(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     """Check that every node in *names* is quorate."""
-    views = {node.name: node.quorum.value for node in facts.nodes}
+    views = {node.name: node.quorum.or_none for node in facts.nodes}
     for name in names:
         status = views.get(name)
         if status is None:

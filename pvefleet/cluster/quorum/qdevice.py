@@ -65,8 +65,8 @@ def qdevice_row(facts: ClusterFacts, members: Membership) -> QdeviceRow | None:
     if record is None or record.conf.qdevice is None:
         return None
     answers = [(node.name, node.qdevice) for node in facts.responding_nodes if node.qdevice is not None]
-    hosts = [seen.value.host for _, seen in answers if seen.value]
-    connected = tuple(name for name, seen in answers if seen.value and seen.value.state == CONNECTED)
+    hosts = [seen.value.host for _, seen in answers if seen.or_none]
+    connected = tuple(name for name, seen in answers if seen.or_none and seen.value.state == CONNECTED)
     return QdeviceRow(
         host=hosts[0] if hosts else record.conf.qdevice.host or "",
         algorithm=record.conf.qdevice.algorithm or "",
@@ -78,7 +78,7 @@ def qdevice_row(facts: ClusterFacts, members: Membership) -> QdeviceRow | None:
 
 
 def _node_state(name: str, seen: Seen[QdeviceStatus]) -> QdeviceNode:
-    if seen.value:
+    if seen.or_none:
         return QdeviceNode(name, seen.value.state)
     return QdeviceNode(name, seen.problem.message if seen.problem else "", is_known=seen.kind in _NO_DAEMON)
 
@@ -89,7 +89,7 @@ def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
     Nodes on which corosync itself is not running are skipped, because they have their own finding.
     """
     queried = [node for node in facts.responding_nodes if node.qdevice is not None and not node.quorum.problem]
-    answers = {node.name: node.qdevice.value for node in queried if node.qdevice and node.qdevice.value}
+    answers = {node.name: node.qdevice.value for node in queried if node.qdevice and node.qdevice.or_none}
     disconnected = {name: status for name, status in answers.items() if status.state != CONNECTED}
     if len(disconnected) > 1 and len(disconnected) == len(answers):
         host = next(iter(disconnected.values())).host
@@ -139,11 +139,11 @@ def is_qdevice_voting(facts: ClusterFacts) -> Verdict:
 
 
 def _is_voteless(node: NodeFacts) -> bool:
-    rows = node.quorum.value.members if node.quorum.value else ()
+    rows = node.quorum.value.members if node.quorum.or_none else ()
     return any(_NO_VOTE in (row.qdevice or "").split(",") for row in rows if row.local)
 
 
 def _votes_cast(facts: ClusterFacts, members: Membership) -> int | None:
     viewers = members.main.viewers if members.main else ()
-    views = [node.quorum.value for node in facts.responding_nodes if node.name in viewers and node.quorum.value]
+    views = [node.quorum.value for node in facts.responding_nodes if node.name in viewers and node.quorum.or_none]
     return next((view.qdevice.votes for view in views if view.qdevice), 0 if views else None)

@@ -22,6 +22,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.isolation import probe_of
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.findings.config import AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER
 from pvefleet.findings.quorum import CLUSTER_PARTITIONED
 
@@ -56,7 +57,7 @@ def find_causes(main: Partition, inside: Sequence[NodeFacts], outside: Sequence[
 
     The network comes first, because the files are copied over it and a restart is verified through it.
     """
-    nodes, running = [*inside, *outside], [node for node in outside if node.quorum.value]
+    nodes, running = [*inside, *outside], [node for node in outside if node.quorum.or_none]
     # Without quorum, no side is the cluster, and the wrong file may be on any node.
     sources, targets = (inside, outside) if main.quorate else (nodes, nodes)
     networks = {node.name: network for node in nodes if (network := node_network(node))}
@@ -108,7 +109,7 @@ def _merged(faults: Sequence[Finding]) -> Finding:
 
 def _key_findings(main: Partition, sources: Sequence[NodeFacts], targets: Sequence[NodeFacts]) -> Iterator[Finding]:
     """Yield a finding for each target without the most common key that is in use. In a tie, the oldest file wins."""
-    holders = [node for node in sources if node.fingerprint.authkey and node.quorum.value and not _has_old_key(node)]
+    holders = [node for node in sources if node.fingerprint.authkey and node.quorum.or_none and not _has_old_key(node)]
     copies = Counter(node.fingerprint.authkey for node in holders)
 
     def rank(node: NodeFacts) -> tuple[int, float]:
@@ -133,13 +134,13 @@ def _can_refresh(main: Partition, sources: Sequence[NodeFacts]) -> bool:
     """
     if len({running_config_version(node) for node in sources}) > 1:
         return False
-    return main.quorate and not any(node.held_run and node.held_run.value for node in sources)
+    return main.quorate and not any(node[RUNS].or_none for node in sources)
 
 
 def _has_old_key(node: NodeFacts) -> bool:
     """Check that corosync is running, and was started before the last change of its authkey file."""
     probe = probe_of(node)
-    return bool(node.quorum.value and probe and probe.is_key_unloaded)
+    return bool(node.quorum.or_none and probe and probe.is_key_unloaded)
 
 
 def _unloaded_key_findings(targets: Sequence[NodeFacts]) -> Iterator[Finding]:
@@ -155,7 +156,7 @@ def _conf_findings(main: Partition, sources: Sequence[NodeFacts], targets: Seque
     current = [
         (node, file)
         for node in sources
-        if (file := node.conf_running_file.value) and file == node.conf_cluster_file.value
+        if (file := node.conf_running_file.or_none) and file == node.conf_cluster_file.or_none
         if file.conf.config_version == running_config_version(node)
     ]
     if not current:
@@ -165,7 +166,7 @@ def _conf_findings(main: Partition, sources: Sequence[NodeFacts], targets: Seque
     refresh = pvefleet_step("Copy the cluster's corosync.conf to {subject}", _REFRESH)
     fix = (refresh,) if _can_refresh(main, sources) else _COPY_CONF
     for node in targets:
-        file, loaded = node.conf_running_file.value, running_config_version(node)
+        file, loaded = node.conf_running_file.or_none, running_config_version(node)
         remote = _remote_file(source, _CONF)
         if file is None and loaded is None and node.conf_running_file.kind is ProblemKind.NOT_UNDERSTOOD:
             message = f"{_CONF} on {node.name} has a syntax error"
@@ -183,9 +184,9 @@ def _conf_findings(main: Partition, sources: Sequence[NodeFacts], targets: Seque
 
 def _remote_file(node: NodeFacts, path: str) -> tuple[str, ...]:
     """Return the arguments with which scp on another node reads *path* from *node*, whose name may not resolve."""
-    name, file = node.pve_name, node.conf_running_file.value
+    name, file = node.pve_name, node.conf_running_file.or_none
     addresses = [
-        *(member.ip for member in (node.members.value.nodes if node.members.value else ()) if member.name == name),
+        *(member.ip for member in (node.members.value.nodes if node.members.or_none else ()) if member.name == name),
         *(
             address
             for entry in (file.conf.nodes if file else ())

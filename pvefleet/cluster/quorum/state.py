@@ -58,7 +58,7 @@ def quorum_row(facts: ClusterFacts, membership: Membership) -> QuorumRow:
 
 def is_quorum_tool_slow(facts: ClusterFacts, node: NodeFacts) -> bool:
     """Check that only corosync-quorumtool timed out: corosync answers another tool, and no node reports it absent."""
-    if node.quorum.kind is not ProblemKind.TIMED_OUT or not (node.links.value or node.cmap.value):
+    if node.quorum.kind is not ProblemKind.TIMED_OUT or not (node.links.or_none or node.cmap.or_none):
         return False
     members, is_stalled = membership(facts), any(stall.daemon == "corosync" for stall in node.stalls)
     return not is_stalled and (not members.partitions or bool(members.seen_by(node.name)))
@@ -145,17 +145,17 @@ def booting_findings(nodes: Iterable[NodeFacts]) -> list[Finding]:
 
 
 def _has_just_booted(node: NodeFacts) -> bool:
-    return node.machine.value is not None and node.machine.value.uptime < _BOOT_GRACE_SECONDS
+    return node.machine.is_read and node.machine.value.uptime < _BOOT_GRACE_SECONDS
 
 
 def _just_booted_finding(node: NodeFacts) -> Finding:
-    uptime = node.machine.value.uptime if node.machine.value else 0
+    uptime = node.machine.value.uptime if node.machine.or_none else 0
     return JUST_BOOTED.finding(node.name, f"{node.name} booted {uptime:.0f} s ago and is not a cluster member yet")
 
 
 def _ring_findings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
     for part in membership.partitions:
-        views = [(node.name, node.quorum.value) for node in facts.responding_nodes if node.name in part.viewers]
+        views = [(node.name, node.quorum.or_none) for node in facts.responding_nodes if node.name in part.viewers]
         rings = [(name, view.ring_id) for name, view in views if view]
         if len({ring for _, ring in rings}) > 1:
             evidence = [f"{name}: ring ID {ring}" for name, ring in rings]
@@ -191,7 +191,9 @@ def _expected_votes_findings(facts: ClusterFacts, membership: Membership, subjec
 
 def _runs_other_version(facts: ClusterFacts, part: Partition, version: int | None) -> bool:
     running = {
-        running_config_version(node) for node in facts.responding_nodes if node.name in part.viewers and node.cmap.value
+        running_config_version(node)
+        for node in facts.responding_nodes
+        if node.name in part.viewers and node.cmap.or_none
     }
     return running != {version}
 
@@ -199,7 +201,7 @@ def _runs_other_version(facts: ClusterFacts, part: Partition, version: int | Non
 def _quorum_status(facts: ClusterFacts, part: Partition | None) -> QuorumStatus | None:
     if part is None:
         return None
-    return next(node.quorum.value for node in facts.responding_nodes if node.name == part.viewers[0])
+    return next(node.quorum.or_none for node in facts.responding_nodes if node.name == part.viewers[0])
 
 
 def _describe_partition(part: Partition, membership: Membership) -> str:

@@ -206,7 +206,7 @@ def cluster_timers(facts: ClusterFacts) -> Timers | None:
     Return None if neither was read. No operation that needs such a timeout may start then.
     """
     longest = slowest_timers(
-        found for node in facts.responding_nodes if node.cmap.value and (found := running_timers(node.cmap.value))
+        found for node in facts.responding_nodes if node.cmap.or_none and (found := running_timers(node.cmap.value))
     )
     if longest is not None:
         return derive_timeouts(longest)
@@ -217,7 +217,7 @@ def cluster_timers(facts: ClusterFacts) -> Timers | None:
 def are_link_timers_current(facts: ClusterFacts) -> Verdict:
     """Check that every node runs the knet link timers that follow from its configuration."""
     for node in facts.nodes:
-        conf, cmap = node.conf_running_file.value, node.cmap.value
+        conf, cmap = node.conf_running_file.or_none, node.cmap.or_none
         effective = running_timers(cmap) if cmap else None
         if conf is None or effective is None:
             return unmet(f"the knet link timers that corosync uses on {node.name} could not be read")

@@ -141,11 +141,11 @@ def corosync_stop_findings(facts: ClusterFacts, node: str) -> Iterator[Finding]:
             node, f"{node} is not in the nodelist of any corosync.conf that could be read"
         )
         return
-    unread = [other.name for other in facts.nodes if other.name != node and other.quorum.value is None]
+    unread = [other.name for other in facts.nodes if other.name != node and not other.quorum.is_read]
     unread += [other.name for other in members.peers if not other.listed]
     for name in unread:
         yield QUORUM_STATUS_UNREAD.finding(name, f"the quorum status (vote count) of {name} could not be read")
-    views = [(other, other.quorum.value) for other in facts.responding_nodes if other.quorum.value is not None]
+    views = [(other, other.quorum.value) for other in facts.responding_nodes if other.quorum.is_read]
     if len({frozenset(member.nodeid for member in status.members) for _, status in views}) > 1:
         parts = [
             f"{', '.join(part.viewers)}: {', '.join(members.name_of(nodeid) for nodeid in sorted(part.members))}"
@@ -183,7 +183,7 @@ def _wait_for_all_findings(
 
 
 def _tie_breaker(node: NodeFacts) -> int | None:
-    return node.cmap.value.int("runtime.votequorum.atb_type") if node.cmap.value else None
+    return node.cmap.value.int("runtime.votequorum.atb_type") if node.cmap.or_none else None
 
 
 def keeps_quorum_without(facts: ClusterFacts, *, node: str) -> Verdict:

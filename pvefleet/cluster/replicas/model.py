@@ -15,7 +15,8 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.replication import HeldSnapshot, JobsFile, NodeZone
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION, HeldSnapshot, JobsFile, NodeZone
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
@@ -90,9 +91,9 @@ class ReplicationView:
         clock: that node's Unix time.
         file: that copy; None if no copy was read.
         jobs: its jobs, sorted by guest and job number.
-        guests: the owner and type of each VMID; None if no guest list was read.
+        guests: the owner and type of each VMID.
         names, configs: by VMID, for the guests whose configuration was read.
-        storages: None if storage.cfg was not read.
+        storages: the storages of storage.cfg, by ID.
         owners: the nodes that were read, by name.
         nodes: all known cluster nodes; None if no nodelist was read.
         listed: the nodes in hosts.toml; all nodes if pvefleet runs locally on a node without hosts.toml.
@@ -103,10 +104,10 @@ class ReplicationView:
     clock: float
     file: JobsFile | None
     jobs: tuple[ReplicationJob, ...]
-    guests: Mapping[int, tuple[str, str]] | None
+    guests: Seen[Mapping[int, tuple[str, str]]]
     names: Mapping[int, str]
     configs: Mapping[int, GuestConf]
-    storages: Mapping[str, Storage] | None
+    storages: Seen[Mapping[str, Storage]]
     owners: Mapping[str, Owner]
     nodes: frozenset[str] | None
     listed: frozenset[str]
@@ -135,7 +136,7 @@ class ReplicationView:
 
     def node_of(self, guest: int) -> str:
         """Return the guest's node, or an empty string if it is unknown."""
-        return (self.guests or {}).get(guest, ("", ""))[0]
+        return self.guests.or_else({}).get(guest, ("", ""))[0]
 
 
 @cached_per_facts
@@ -144,20 +145,20 @@ def replication_view(facts: ClusterFacts) -> ReplicationView:
     aliases = {node.pve_name: node.name for node in facts.nodes}
     members = membership(facts)
     ordered = _nodes_by_authority(facts, members)
-    authority = next((node for node in ordered if node.replication and node.replication.jobs.value), None)
-    file = authority.replication.jobs.value if authority and authority.replication else None
+    authority = next((node for node in ordered if node[REPLICATION].jobs.or_none), None)
+    file = authority[REPLICATION].jobs.or_none if authority else None
     jobs = tuple(_renamed(job, aliases) for job in file.jobs) if file else ()
     configs = _configs(ordered)
     peers = frozenset(peer.name for peer in members.peers)
     return ReplicationView(
         read_from=authority.name if authority else "",
-        clock=authority.replication.clock if authority and authority.replication else 0.0,
+        clock=authority[REPLICATION].clock if authority and authority.has(REPLICATION) else 0.0,
         file=file,
         jobs=tuple(sorted(jobs, key=lambda job: (job.guest, job.number))),
-        guests=_guests(ordered, aliases),
+        guests=Seen.derived("the guest list", _guests(ordered, aliases)),
         names={vmid: conf.get("name") or conf.get("hostname") or "" for vmid, conf in configs.items()},
         configs=configs,
-        storages=_storages(facts, ordered),
+        storages=Seen.derived("/etc/pve/storage.cfg", _storages(facts, ordered)),
         owners={
             node.name: owner for node in facts.responding_nodes if (owner := _owner(node, members, aliases)) is not None
         },
@@ -189,7 +190,7 @@ def _renamed(job: ReplicationJob, aliases: Mapping[str, str]) -> ReplicationJob:
 
 
 def _guests(ordered: tuple[NodeFacts, ...], aliases: Mapping[str, str]) -> Mapping[int, tuple[str, str]] | None:
-    owned = next((node.guests_owned.value for node in ordered if node.guests_owned.value), None)
+    owned = next((node.guests_owned.value for node in ordered if node.guests_owned.or_none), None)
     if owned is None:
         return None
     return {guest.vmid: (aliases.get(guest.node, guest.node), guest.type) for guest in owned.guests}
@@ -199,7 +200,7 @@ def _configs(ordered: tuple[NodeFacts, ...]) -> Mapping[int, GuestConf]:
     """Return the configurations from the first node that read all, preceded by nodes that read only their own."""
     found: dict[int, GuestConf] = {}
     for node in ordered:
-        files = node.guests.files.value if node.guests else None
+        files = node[GUEST_CONFIGS].files.or_none
         if files is None:
             continue
         for file in files.files:
@@ -212,44 +213,44 @@ def _configs(ordered: tuple[NodeFacts, ...]) -> Mapping[int, GuestConf]:
 
 def storages_by_id(facts: ClusterFacts, storages: Iterable[Storage]) -> Mapping[str, Storage]:
     """Return *storages* by ID. ROOM or PLUGIN_SHARING also shows whether a third-party storage is shared."""
-    rooms = filter(None, (node.get(ROOM) for node in facts.responding_nodes))
+    rooms = filter(None, (node[ROOM] for node in facts.responding_nodes if ROOM in node.sections))
     asked = filter(None, (node.get(PLUGIN_SHARING) for node in facts.responding_nodes))
-    answers = (*(room.sharing for room in rooms), *(seen.value for seen in asked))
+    answers = (*(room.sharing for room in rooms), *(seen.or_none for seen in asked))
     sharing: Mapping[str, bool] = next(filter(None, answers), {})
     return {storage.id: with_reported_sharing(storage, sharing) for storage in storages}
 
 
 def _storages(facts: ClusterFacts, ordered: tuple[NodeFacts, ...]) -> Mapping[str, Storage] | None:
     for node in ordered:
-        storages = node.replication.storages.value if node.replication else None
+        storages = node[REPLICATION].storages.or_none
         if storages is not None:
             return storages_by_id(facts, storages)
     return None
 
 
 def _owner(node: NodeFacts, members: Membership, aliases: Mapping[str, str]) -> Owner | None:
-    own = node.replication
+    own = node.get(REPLICATION)
     if own is None:
         return None
     states = None
     running = None
-    if own.states.value is not None:
+    if own.states.is_read:
         states = {(state.guest, aliases.get(state.target, state.target)): state for state in own.states.value}
-        if own.running.value is not None:
+        if own.running.is_read:
             alive = {(process.pid, process.started) for process in own.running.value}
             running = frozenset(key for key, state in states.items() if (state.pid, state.ptime) in alive)
-    quorum = node.quorum.value
+    quorum = node.quorum.or_none
     return Owner(
         name=node.name,
         clock=own.clock,
-        zone=own.zone.value,
+        zone=own.zone.or_none,
         states=states,
         running=running,
-        logs={log.job: log.lines for log in own.logs.value} if own.logs.value is not None else None,
+        logs={log.job: log.lines for log in own.logs.value} if own.logs.is_read else None,
         quorate=quorum.quorate if quorum else None,
         members=frozenset(members.name_of(member.nodeid) for member in quorum.members) if quorum else None,
-        replication_snapshots=_by_dataset(own.held.value) if own.held.value is not None else None,
-        disks=frozenset() if has_no_zfs(own.disks) else own.disks.value,
+        replication_snapshots=_by_dataset(own.held.value) if own.held.is_read else None,
+        disks=frozenset() if has_no_zfs(own.disks) else own.disks.or_none,
         pool_states=own.pool_states,
     )
 

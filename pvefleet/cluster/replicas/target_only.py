@@ -118,7 +118,7 @@ def pool_of(facts: ClusterFacts, node: str) -> Pool | None:
 
 def read_pool(member: NodeFacts, seen: ZfsFacts) -> Pool | None:
     """Return the contents of the pools in the listings *seen* of *member*, or None if a listing failed."""
-    if seen.datasets.value is None or seen.snapshots.value is None:
+    if not seen.datasets.is_read or not seen.snapshots.is_read:
         return None
     snapshots: dict[str, list[VolumeSnapshot]] = {}
     for snapshot in seen.snapshots.value:
@@ -130,7 +130,7 @@ def read_pool(member: NodeFacts, seen: ZfsFacts) -> Pool | None:
     return Pool(
         {dataset.name: dataset for dataset in seen.datasets.value},
         {name: tuple(found) for name, found in snapshots.items()},
-        seen.version.value or "",
+        seen.version.or_none or "",
         member.name,
         seen.pool_states,
         member.get(REPLICA_FILES) or {},
@@ -147,16 +147,18 @@ def unavailable_for_guest(
     A storage that is restricted to other nodes is ignored. *conf* replaces the guest's current configuration.
     """
     view, pool = replication_view(facts), pool_of(facts, node)
-    if pool is None or view.storages is None:
+    if pool is None or not view.storages.is_read:
         return None
     conf = conf or view.configs.get(vmid)
     used = (
-        {name.partition(":")[0] for name in replicated_datasets(vmid, conf, view.storages)} if conf else view.storages
+        {name.partition(":")[0] for name in replicated_datasets(vmid, conf, view.storages.value)}
+        if conf
+        else view.storages.value
     )
     pve_name = facts.node(node).pve_name
     roots = (
         storage.get("pool") or ""
-        for storage in view.storages.values()
+        for storage in view.storages.value.values()
         if storage.id in used and is_local_zfs(storage) and (not storage.nodes or pve_name in storage.nodes)
     )
     return unavailable_pool(node, roots, pool.datasets, pool.states)
@@ -189,9 +191,9 @@ def target_only_data_in_pools(
     """Like :func:`target_only_data`, but with the pools already looked up, for callers that check many jobs."""
     vmid = int(job.partition("-")[0])
     conf = view.configs.get(vmid)
-    if conf is None or view.storages is None:
+    if conf is None or not view.storages.is_read:
         return None
-    volumes = replicated_datasets(vmid, conf, view.storages)
+    volumes = replicated_datasets(vmid, conf, view.storages.value)
     if source[1].unavailable(volumes.values()) or target[1].unavailable(volumes.values()):
         return None
     usable = {snapshot.name for snapshot in conf.snapshots}
@@ -256,7 +258,7 @@ def _stale_volumes(
 
 def other_disks(view: ReplicationView, vmid: int, volumes: Mapping[str, str], pool: Pool) -> Mapping[str, str]:
     """Map the guest's disks in *pool* that are not among its replicated *volumes* from dataset to volume name."""
-    storages = [storage for storage in (view.storages or {}).values() if is_local_zfs(storage)]
+    storages = [storage for storage in view.storages.or_else({}).values() if is_local_zfs(storage)]
     found = {}
     for dataset in sorted(set(pool.guest_disks.get(vmid, ())).difference(volumes.values())):
         root, _, name = dataset.rpartition("/")

@@ -26,10 +26,10 @@ def unconfigured_disk_finding(facts: ClusterFacts, vmid: int, target: str) -> Fi
     view = replication_view(facts)
     job, conf, owner = job_to(view, vmid, target), view.configs.get(vmid), view.node_of(vmid)
     pool = pool_of(facts, owner) if job else None
-    if job is None or conf is None or pool is None or view.storages is None:
+    if job is None or conf is None or pool is None or not view.storages.is_read:
         return None
-    volumes = (volume.name for volume in replicated_volumes(vmid, conf, view.storages) if volume.replicable)
-    configured = {volume: dataset_of(volume, view.storages) for volume in volumes}
+    volumes = (volume.name for volume in replicated_volumes(vmid, conf, view.storages.value) if volume.replicable)
+    configured = {volume: dataset_of(volume, view.storages.value) for volume in volumes}
     endangered = [
         volume
         for dataset, volume in other_disks(view, vmid, configured, pool).items()
@@ -45,7 +45,7 @@ def unconfigured_disk_finding(facts: ClusterFacts, vmid: int, target: str) -> Fi
 
 
 def _fix(facts: ClusterFacts, vmid: int) -> Fix:
-    owner, guest_type = (replication_view(facts).guests or {})[vmid]
+    owner, guest_type = replication_view(facts).guests.or_else({})[vmid]
     if awaits_its_disks(facts, vmid):
         return (pvefleet_step("Find out which disks are current", f"{PROGRAM} node.restore {owner}"),)
     rescan = f"{'qm disk' if guest_type == 'qemu' else 'pct'} rescan --vmid {vmid}"

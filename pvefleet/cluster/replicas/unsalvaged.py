@@ -84,7 +84,7 @@ def job_to(view: ReplicationView, vmid: int, node: str) -> ReplicationJob | None
 def data_at_stake(facts: ClusterFacts, vmid: int, node: str) -> DataAtStake | None:
     """Return what a replication of the guest to *node* would destroy, or None. *facts* must hold READS."""
     view = replication_view(facts)
-    if view.file is None or view.guests is None:
+    if view.file is None or not view.guests.is_read:
         why = "replication.cfg or the guest list could not be read"
         return DataAtStake(vmid, node, False, (why,), _CHECK_SOURCES)
     job = job_to(view, vmid, node)
@@ -110,7 +110,7 @@ def data_at_stake(facts: ClusterFacts, vmid: int, node: str) -> DataAtStake | No
 
 def _is_ignored_with_failback(facts: ClusterFacts, vmid: int) -> bool:
     ha = build_ha_model(facts)
-    resources = (resource for resource in (ha.resources or {}).values() if resource.vmid == vmid)
+    resources = (resource for resource in ha.resources.or_else({}).values() if resource.vmid == vmid)
     is_ignored = any(resource.state == "ignored" and resource.failback is not False for resource in resources)
     return is_ignored and bool(ha.all_support_rules)
 
@@ -151,7 +151,7 @@ def awaits_its_disks(facts: ClusterFacts, vmid: int) -> bool:
     """Check that a restore holds the guest until its disks are verified. The status reports that hold."""
     owner = facts.responding_node(replication_view(facts).node_of(vmid))
     seen = owner.get(HELD_GUESTS) if owner else None
-    held = seen.value.get(vmid) if seen and seen.value else None
+    held = seen.value.get(vmid) if seen and seen.or_none else None
     return held is not None and held.by == "node.restore" and not (held.released or held.site)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pvefleet.cluster.runs.step_failure import specific_reason
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.runs.detached import DetachedTask
+from pvefleet.facts.runs.detached import TASKS, DetachedTask
 
 
 def task_on(facts: ClusterFacts, *, node: str, task: str) -> DetachedTask | None:
@@ -14,8 +14,8 @@ def task_on(facts: ClusterFacts, *, node: str, task: str) -> DetachedTask | None
 
 
 def _tasks(facts: ClusterFacts, node: str) -> tuple[DetachedTask, ...] | None:
-    observation = next((node_facts.detached for node_facts in facts.nodes if node_facts.name == node), None)
-    return observation.value if observation else None
+    observation = next((node_facts.get(TASKS) for node_facts in facts.nodes if node_facts.name == node), None)
+    return observation.or_none if observation else None
 
 
 def is_not_running(facts: ClusterFacts, *, node: str, task: str) -> Verdict:

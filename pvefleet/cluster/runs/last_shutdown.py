@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, MAX_WAIT_HOURS, ShutdownMarker, StartState
 from pvefleet.findings.ha import HA_DISARMED
 from pvefleet.findings.site import SITE_NOT_STARTED
@@ -51,7 +52,7 @@ class MarkedShutdown:
 def marker_of(node: NodeFacts) -> ShutdownMarker | None:
     """Return the node's marker, or None if it has none or the marker was not read."""
     seen = node.get(LAST_SHUTDOWN)
-    return seen.value if seen else None
+    return seen.or_none if seen else None
 
 
 def marked_shutdown(facts: ClusterFacts) -> MarkedShutdown | None:
@@ -61,7 +62,7 @@ def marked_shutdown(facts: ClusterFacts) -> MarkedShutdown | None:
         return None
     run = max(marker.run for _, marker in found)
     markers = {node.name: marker for node, marker in found if marker.run == run}
-    machines = {node.name: node.machine.value for node, _ in found if node.name in markers and node.machine.value}
+    machines = {node.name: node.machine.value for node, _ in found if node.name in markers and node.machine.or_none}
     rebooted = frozenset(name for name, machine in machines.items() if machine.boot_id != markers[name].boot_id)
     ages = {name: machine.clock - markers[name].written for name, machine in machines.items()}
     # A negative age means that the node's clock has lost its time.
@@ -84,7 +85,7 @@ def pending_start_findings(facts: ClusterFacts) -> Iterator[Finding]:
     if shutdown is None or shutdown.state is StartState.DONE:
         return
     if shutdown.state is StartState.STARTING:
-        leases = (node.held_run.value for node in facts.responding_nodes if node.held_run)
+        leases = (node[RUNS].or_none for node in facts.responding_nodes if node.has(RUNS))
         if not shutdown.rebooted and any(lease and lease.procedure == "cluster.start" for lease in leases):
             # The open run has its own finding.
             return

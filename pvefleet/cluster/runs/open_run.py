@@ -7,7 +7,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.runs.held_run import HeldRun
+from pvefleet.facts.runs.held_run import RUNS, HeldRun
 
 _DEAD_NODE_RESCUES = ("cluster.expected", "guest.failover", "guest.restore")
 """The tasks that confirm that a node is down, and then borrow the lease of a run that has lost that node."""
@@ -26,8 +26,8 @@ def _unreachable_holders(facts: ClusterFacts, run: HeldRun) -> list[str]:
 
 def is_left_over(facts: ClusterFacts, run: HeldRun) -> bool:
     """Check that a node of *run* no longer has its lease. All nodes hold it until the run ends or is being aborted."""
-    leases = (node.held_run for node in facts.responding_nodes if node.name in run.nodes)
-    return any(seen and seen.problem is None and not (seen.value and seen.value.run == run.run) for seen in leases)
+    leases = (node.get(RUNS) for node in facts.responding_nodes if node.name in run.nodes)
+    return any(seen and seen.problem is None and not (seen.or_none and seen.or_none.run == run.run) for seen in leases)
 
 
 def abort_step(run: HeldRun, lost: list[str]) -> NextStep:
@@ -48,7 +48,7 @@ def resume_after_fix(run: str) -> NextStep:
 
 def latest_held_run(facts: ClusterFacts) -> HeldRun | None:
     """Return the newest copy of the run that holds the lease. A node that was down has an older copy."""
-    held = (node.held_run.value for node in facts.responding_nodes if node.held_run)
+    held = (node[RUNS].or_none for node in facts.responding_nodes if node.has(RUNS))
     return max(filter(None, held), key=lambda copy: copy.at, default=None)
 
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.runs.held_run import FOLDER
 from pvefleet.facts.runs.storage import RUN_STORAGE, RunStorage
@@ -16,20 +16,20 @@ from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
 
 def run_storage_problem(facts: ClusterFacts, node: str) -> str:
     """Return why *node* cannot store a run; empty if no problem is known. Taking the lease is the final test."""
-    state = node_value(facts, node, RUN_STORAGE)
+    state = facts.node(node)[RUN_STORAGE].or_none
     return "" if state in (None, RunStorage.WRITABLE) else f"the file system of {FOLDER} on {node} {state}"
 
 
 def run_storage_finding(facts: ClusterFacts, node: str, consequence: str) -> Finding | None:
     """Return the finding for a node that cannot store a run, or None. *consequence* ends its message."""
     problem = run_storage_problem(facts, node)
-    kind = ROOT_READ_ONLY if node_value(facts, node, RUN_STORAGE) is RunStorage.READ_ONLY else DISK_FULL
+    kind = ROOT_READ_ONLY if facts.node(node)[RUN_STORAGE].or_none is RunStorage.READ_ONLY else DISK_FULL
     return kind.finding(node, f"{problem}, {consequence}") if problem else None
 
 
 def write_problem(facts: ClusterFacts, node: str) -> str:
     """Return why *node* cannot write to its root disk or to /etc/pve; empty if no problem is known."""
-    rejects_writes = f"pmxcfs on {node} rejects all writes" if node_value(facts, node, DATABASE_ERROR) else ""
+    rejects_writes = f"pmxcfs on {node} rejects all writes" if facts.node(node)[DATABASE_ERROR].or_none else ""
     return run_storage_problem(facts, node) or rejects_writes
 
 

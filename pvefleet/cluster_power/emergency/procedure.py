@@ -123,7 +123,7 @@ class EmergencyShutdown(Procedure[Premise]):
         return Confirmation(premise.cluster if premise else "")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        leases = [node.held_run.value for node in facts.responding_nodes if node.held_run and node.held_run.value]
+        leases = [lease for node in facts.responding_nodes if (lease := node[RUNS].or_none)]
         for lease in {lease.run: lease for lease in leases if lease.procedure != self.name}.values():
             command = f" ({lease.procedure})" if lease.procedure else ""
             yield EMERGENCY_OVERRIDES_RUN.finding(lease.run, f"run {lease.run}{command} of {lease.owner} is overridden")
@@ -133,10 +133,10 @@ class EmergencyShutdown(Procedure[Premise]):
                 yield EMERGENCY_NODE_LEFT_OUT.finding(node.name, message, [node.error.message] if node.error else [])
                 continue
             if _will_be_reset(node):
-                reason = "it has no quorum" if node.pmxcfs.value else "its /etc/pve does not respond"
+                reason = "it has no quorum" if node.pmxcfs.or_none else "its /etc/pve does not respond"
                 message = f"the watchdog resets {node.name} within {WATCHDOG_SECONDS} s, because {reason}"
                 yield EMERGENCY_WATCHDOG_RESET.finding(node.name, message)
-            tasks = node.marks.tasks.value if node.marks else None
+            tasks = node[GUEST_MARKS].tasks.or_none
             if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLE_TASKS}):
                 yield EMERGENCY_INTERRUPTS_TASKS.finding(
                     node.name, f"tasks on {node.name} are interrupted: {listed(busy)}"
@@ -145,10 +145,10 @@ class EmergencyShutdown(Procedure[Premise]):
             yield from shutdown_marker.auto_start_findings(facts)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.value}
+        boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.or_none}
         if not facts.responding_nodes:
             raise Refused("no node is reachable")
-        versions = [node.version.value.version for node in facts.responding_nodes if node.version.value]
+        versions = [node.version.value.version for node in facts.responding_nodes if node.version.or_none]
         return Premise(
             cluster=facts.cluster,
             hostnames={
@@ -163,7 +163,7 @@ class EmergencyShutdown(Procedure[Premise]):
         )
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
-        processes = [node.guest_processes.value for node in facts.responding_nodes if node.guest_processes]
+        processes = [node[GUESTS].processes.or_none for node in facts.responding_nodes if node.has(GUESTS)]
         vmids = sorted(vmid for found in processes if found for vmid in found.running)
         others = [name for name in premise.hostnames if name not in premise.boots]
         also = f"; also {listed(others)}, if another node can connect" if others else ""
@@ -279,8 +279,8 @@ def _running_guests(facts: ClusterFacts, providers: Sequence[ClusterGuest]) -> l
     levels = {guest.vmid: guest.provider_level for guest in providers}
     guests = []
     for node in facts.responding_nodes:
-        processes = node.guest_processes.value if node.guest_processes else None
-        for guest in (node.marks.guests.value if node.marks else None) or ():
+        processes = node[GUESTS].processes.or_none
+        for guest in node[GUEST_MARKS].guests.or_else(()):
             if processes and guest.vmid in processes.running:
                 startup = startup_of(guest.conf)
                 record = GuestRecord(guest.vmid, guest.type, order=startup.order, down=startup.down)
@@ -309,18 +309,18 @@ def _off_title(node: str, premise: Premise) -> str:
 
 def _runs_ceph(facts: ClusterFacts, name: str) -> bool:
     node = facts.node(name)
-    return bool(node.ceph and node.ceph.daemons.value) and ceph_health.runs_ceph_daemons(facts, name)
+    return bool(node[CEPH].daemons.or_none) and ceph_health.runs_ceph_daemons(facts, name)
 
 
 def _will_be_reset(node: NodeFacts) -> bool:
-    watchdog = node.ha.watchdog.value if node.ha else None
-    return bool(watchdog and watchdog.armed) and not (node.pmxcfs.value and node.pmxcfs.value.writable)
+    watchdog = node[HA].watchdog.or_none
+    return bool(watchdog and watchdog.armed) and not (node.pmxcfs.or_none and node.pmxcfs.value.writable)
 
 
 def _have_been_off(facts: ClusterFacts, *, boots: Mapping[str, str]) -> Verdict:
     """Check that these nodes are off or have rebooted. The regular shutdown's checks take too long to import."""
     for node in (node for node in facts.nodes if node.name in boots):
-        if node.responded and (node.machine.value is None or node.machine.value.boot_id == boots[node.name]):
+        if node.responded and (not node.machine.is_read or node.machine.value.boot_id == boots[node.name]):
             return unmet(f"{node.name} is still reachable")
         if not node.responded and membership(facts).seen_by(node.name):
             return unmet(f"{node.name} is unreachable but still in the corosync membership")

@@ -116,7 +116,7 @@ class SetExpectedVotes(Procedure[Premise]):
             return ()
         offline = listed(premise.absent)
         names = {node.pve_name for node in facts.nodes if node.name in premise.absent}
-        owned = next((node.guests_owned.value for node in facts.responding_nodes if node.guests_owned.value), None)
+        owned = next((node.guests_owned.value for node in facts.responding_nodes if node.guests_owned.or_none), None)
         guests = [guest.vmid for guest in owned.guests if guest.node in names] if owned else []
         lines = []
         if guests:

@@ -75,20 +75,20 @@ def unread_of(checks: Mapping[str, CheckOutcome]) -> list[Seen[Any]]:
 
 def kernel_of(node: NodeFacts) -> str | None:
     """Return the kernel that the node is expected to boot, or None if that is unknown."""
-    boot = node[NEXT_BOOT].value
-    return loader.next_kernel(boot, node[BOOT_FILES].value) if boot else None
+    boot = node[NEXT_BOOT].or_none
+    return loader.next_kernel(boot, node[BOOT_FILES].or_none) if boot else None
 
 
 def _check(find: Callable[..., Iterable[Finding]], *sources: Seen[Any]) -> CheckOutcome:
     """Call *find* with the values of *sources*, if all of them were read."""
     unread = tuple(seen for seen in sources if seen.problem)
-    return CheckOutcome(unread=unread) if unread else CheckOutcome(tuple(find(*(seen.value for seen in sources))))
+    return CheckOutcome(unread=unread) if unread else CheckOutcome(tuple(find(*(seen.or_none for seen in sources))))
 
 
 def _network_findings(
     facts: ClusterFacts, node: NodeFacts, files: NetworkFiles, interfaces: tuple[Interface, ...], nics: BootNics
 ) -> Iterator[Finding]:
-    peer, hostname = membership(facts).by_name(node.name), node[BOOT_HOSTNAME].value
+    peer, hostname = membership(facts).by_name(node.name), node[BOOT_HOSTNAME].or_none
     essential = [address for _, address in peer.addresses] if peer else []
     essential += system.usable_addresses(hostname.in_hosts) if hostname else []
     yield from network.port_findings(node.name, files, interfaces, nics, kernel=kernel_of(node) or "")
@@ -97,7 +97,7 @@ def _network_findings(
 
 def _changes_kernel(node: NodeFacts) -> bool:
     """Check that another kernel is installed for the next boot, or is part of the pending upgrade if that was read."""
-    boot, upgrade = node[NEXT_BOOT].value, node.get(UPGRADE)
-    installs = upgrade.value.installs if upgrade and upgrade.value else ()
+    boot, upgrade = node[NEXT_BOOT].or_none, node.get(UPGRADE)
+    installs = upgrade.value.installs if upgrade and upgrade.or_none else ()
     is_pending = any(_KERNEL_PACKAGE.match(package.name) for package in installs)
     return is_pending or (boot is not None and kernel_of(node) != boot.running)

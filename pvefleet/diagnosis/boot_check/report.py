@@ -101,18 +101,18 @@ def boot_check_report(facts: ClusterFacts, names: Sequence[str]) -> BootCheckRep
 
 def _unread_guests(facts: ClusterFacts, node: NodeFacts) -> list[Finding]:
     """Return a finding unless the configuration and HA state of every guest that runs on *node* are known."""
-    running = node.guest_processes.value if node.guest_processes else None
+    running = node[GUESTS].processes.or_none
     guests = guest_inventory(facts).guests
     known = {guest.vmid for guest in guests if guest.conf is not None and guest.ha_managed is not None}
     if running is not None and known >= running.with_process:
         return []
-    if node.guest_processes and node.guest_processes.kind is ProblemKind.NOT_READ:
-        return list(unread_source_findings(node, (node.guest_processes,)))
+    if node.has(GUESTS) and node[GUESTS].processes.kind is ProblemKind.NOT_READ:
+        return list(unread_source_findings(node, (node[GUESTS].processes,)))
     return [SOURCE_UNREAD.finding(node.name, f"could not determine which guests of {node.name} start at boot")]
 
 
 def _row(node: NodeFacts, outcomes: dict[str, CheckOutcome], unknown: set[str]) -> BootRow:
-    boot, files = node[NEXT_BOOT].value, node[BOOT_FILES].value
+    boot, files = node[NEXT_BOOT].or_none, node[BOOT_FILES].or_none
     absent = {"boot-loader"} if files and not files.menus else set()
     absent |= {"kernel", "space"} if absent and boot and not boot.installed else set()
     rows = []

@@ -92,7 +92,7 @@ def changes_report(
     healthy_at = last_healthy_time(states)
     now = datetime.fromisoformat(facts.taken_at).timestamp()
     start = (healthy_at or now) - DEFAULT_DAYS * 86_400 if since is None else since
-    logs = (node[section].value for node in facts.responding_nodes for section in (ACTION_TASKS, UPDATES))
+    logs = (node[section].or_none for node in facts.responding_nodes for section in (ACTION_TASKS, UPDATES))
     actions = dict.fromkeys(action for log in logs for action in log or ())
     findings = [finding for node in facts.responding_nodes for finding in _unread_findings(node)]
     findings += unreachable_node_findings(facts, membership(facts))
@@ -118,7 +118,7 @@ def _history_row(node: str, state: NodeChanges) -> HistoryRow:
 
 def _unread_findings(node: NodeFacts) -> Iterator[Finding]:
     yield from unread_source_findings(node, [node[section] for section in SECTIONS])
-    if (state := node[CHANGES].value) and state.unread:
+    if (state := node[CHANGES].or_none) and state.unread:
         message = f"changes on {node.name} are unknown for: {', '.join(state.unread)}"
         yield SOURCE_UNREAD.finding(node.name, message, [f"{part}: {why}" for part, why in state.unread.items()])
 

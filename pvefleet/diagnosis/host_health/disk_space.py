@@ -12,7 +12,9 @@ from pvefleet.core.formatting import size
 from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk, node_storages, on_mount, on_storage
 from pvefleet.diagnosis.host_health.thin_pools import storages_with_thin_pool_finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.usage import LOG_DISK, ROOT_DISK, STATISTICS, Usage
+from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.storage.mounts import MOUNTS, mount_of
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
 from pvefleet.storage.operations import is_preallocated
@@ -45,7 +47,7 @@ def disk_space_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def log_disk_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each node whose separate file system for /var/log is full."""
     for node in facts.responding_nodes:
-        disk = node[LOG_DISK].value
+        disk = node[LOG_DISK].or_none
         if disk is None or any(_root_problems(node)):
             continue
         if (share := max(disk.space.share, disk.inodes.share)) >= FULL_SHARE:
@@ -56,11 +58,11 @@ def log_disk_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def storage_usage(facts: ClusterFacts, node: NodeFacts) -> dict[str, Usage]:
     """Return the usage of a node's active storages: from ``pvesm status`` if it was read, otherwise from pvestatd."""
-    if node.room and node.room.storages.value is not None:
-        rows = node.room.storages.value
+    if node[ROOM].storages.is_read:
+        rows = node[ROOM].storages.value
         return {row.name: Usage(row.total * 1024, (row.total - row.available) * 1024) for row in rows if row.total}
-    seen, configured = node.get(STATISTICS), replication_view(facts).storages
-    published = seen.value.storages if seen and seen.value else {}
+    seen, configured = node.get(STATISTICS), replication_view(facts).storages.or_none
+    published = seen.value.storages if seen and seen.or_none else {}
     # pmxcfs keeps the last value of a storage for some minutes after it was removed or disabled.
     return {
         name: usage
@@ -71,7 +73,7 @@ def storage_usage(facts: ClusterFacts, node: NodeFacts) -> dict[str, Usage]:
 
 def _preallocated_storages(facts: ClusterFacts, node: NodeFacts) -> set[str]:
     """Return the thick LVM storages, on which no guest can run out of space. Only ``cluster.check`` reports them."""
-    if node.room and node.room.storages.value is not None:
+    if node[ROOM].storages.is_read:
         return set()
     storages = node_storages(facts, node)
     return {storage.id for storage in storages if is_preallocated(storage)}
@@ -79,9 +81,9 @@ def _preallocated_storages(facts: ClusterFacts, node: NodeFacts) -> set[str]:
 
 def _root_problems(node: NodeFacts) -> Iterator[str]:
     seen = node.get(ROOT_DISK)
-    disk = seen.value if seen else None
+    disk = seen.or_none if seen else None
     if disk is None:
-        free = node.preflight.free.value if node.preflight else None
+        free = node[PREFLIGHT].free.or_none
         if free is not None and free < _MIN_FREE_BYTES:
             yield f"the root disk has only {size(free)} free"
         return
@@ -94,7 +96,7 @@ def _root_problems(node: NodeFacts) -> Iterator[str]:
 
 def _read_only_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
     seen = node.get(MOUNTS)
-    root = mount_of("/", seen.value or ()) if seen else None
+    root = mount_of("/", seen.or_else(())) if seen else None
     if root is not None and (options := root.options & _READ_ONLY_OPTIONS):
         at_risk = on_mount(facts, node, "/")
         evidence = [f"{root.device} ({root.type}) has the mount option {min(options)}", at_risk.evidence]

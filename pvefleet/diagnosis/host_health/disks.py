@@ -63,13 +63,13 @@ _NVME_PATH_FIX = (
 def disk_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each disk that is not running, hangs or reports a fault, and list the unchecked disks."""
     for node in facts.responding_nodes:
-        disks = node[DISKS].value or ()
+        disks = node[DISKS].or_else(())
         for disk in disks:
             if disk.states and _HEALTHY.isdisjoint(disk.states):
                 yield from _state_findings(facts, node, disk)
             elif disk.smart is None:
                 continue
-            elif disk.smart.value:
+            elif disk.smart.or_none:
                 yield from _smart_findings(facts, node, disk, disk.smart.value)
             elif is_hanging(node, disk.smart):
                 yield _disk_finding(facts, node, disk, DISK_UNRESPONSIVE, "does not respond: smartctl timed out")
@@ -111,7 +111,7 @@ def _unchecked_findings(node: NodeFacts, disks: tuple[Disk, ...]) -> Iterator[Fi
 
 
 def _why_unchecked(disk: Disk) -> str:
-    smart = disk.smart.value if disk.smart else None
+    smart = disk.smart.or_none if disk.smart else None
     if smart and smart.passed is None:
         return smart.message or "SMART is not supported or is disabled"
     return _SKIP_REASONS.get(disk.skipped, disk.skipped)
@@ -167,13 +167,13 @@ def _disk_finding(
 
 def _block_device(node: NodeFacts, disk: Disk) -> BlockDevice | None:
     seen = node.get(BLOCK_DEVICES)
-    return next((device for device in (seen.value or () if seen else ()) if device.name == disk.name), None)
+    return next((device for device in (seen.or_else(()) if seen else ()) if device.name == disk.name), None)
 
 
 def _is_reported_as_member(node: NodeFacts, disk: Disk) -> bool:
     """Check that the disk belongs to a degraded pool or array, which keeps running and has its own finding."""
     device, pools = _block_device(node, disk), node.get(POOL_STATES)
-    states = (pools[0].value or {}) if pools else {}
+    states = pools[0].or_else({}) if pools else {}
     failed = {member for array in faulty_md_arrays(node) for member in array.failed}
     parts = device.with_descendants() if device else ()
     return any(states.get(part.pool) == DEGRADED or part.kernel_name in failed for part in parts)

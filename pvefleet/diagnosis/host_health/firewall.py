@@ -50,7 +50,7 @@ def firewall_findings(facts: ClusterFacts) -> Iterator[Finding]:
     nodes = [
         (network, firewall)
         for node in facts.responding_nodes
-        if (firewall := node[FIREWALL].value) and (network := node_network(node))
+        if (firewall := node[FIREWALL].or_none) and (network := node_network(node))
     ]
     filters = {
         (network.node.pve_name, link_filter.peer, link_filter.link): link_filter
@@ -79,7 +79,7 @@ class _Management:
             if entry.scope == "global" and network.resolve(entry.address)
         ]
         self.built_in = self.rules.management(self._local_network())
-        file = network.node.conf_running_file.value or network.node.conf_cluster_file.value
+        file = network.node.conf_running_file.or_none or network.node.conf_cluster_file.or_none
         entries = [entry for entry in (file.conf.nodes if file else ()) if entry.name]
         self.peers = {
             name: addresses

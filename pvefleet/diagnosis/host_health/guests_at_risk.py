@@ -17,6 +17,7 @@ from pvefleet.cluster.replicas.volumes import first_volume, is_volume
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.facts.storage.mounts import MOUNTS, Mount, is_below, mount_of
@@ -130,7 +131,7 @@ def _stack_on(node: NodeFacts, device: str) -> list[BlockDevice]:
     """Return *device* and every device that is built on it."""
     name = device.rpartition("/")[2]
     seen = node.get(BLOCK_DEVICES)
-    known = [part for disk in (seen.value or () if seen else ()) for part in disk.with_descendants()]
+    known = [part for disk in (seen.or_else(()) if seen else ()) for part in disk.with_descendants()]
     return [part for candidate in known if _is_named(candidate, name) for part in candidate.with_descendants()]
 
 
@@ -164,14 +165,14 @@ def _users_of(facts: ClusterFacts, node: NodeFacts, volumes: Collection[tuple[st
 
 def node_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
     """Return the storages that are configured for *node*. Guests keep using a storage after it is disabled."""
-    storages = replication_view(facts).storages or {}
+    storages = replication_view(facts).storages.or_else({})
     return [storage for storage in storages.values() if not storage.nodes or node.pve_name in storage.nodes]
 
 
 def _on_mounts(facts: ClusterFacts, node: NodeFacts, is_affected: Callable[[Mount], bool], *assumed: Mount) -> AtRisk:
     """Return what depends on the mounts that *is_affected* selects. *assumed* mounts count even if not listed."""
     seen = node.get(MOUNTS)
-    table = seen.value if seen else None
+    table = seen.or_none if seen else None
     mounts = (*assumed, *(table or ()))
 
     def is_inside(path: str) -> bool:
@@ -197,7 +198,7 @@ def _guests(facts: ClusterFacts, node: NodeFacts, storages: Collection[str], has
         for vmid, used in disks
         if used and (not used.storages.isdisjoint(storages) or any(map(has_path, used.paths)))
     ]
-    is_complete = view.guests is not None and view.storages is not None and all(used for _, used in disks)
+    is_complete = view.guests.is_read and view.storages.is_read and all(used for _, used in disks)
     return AtRisk(tuple(sorted(storages)), tuple(vmids), is_complete)
 
 
@@ -214,7 +215,7 @@ def _disks_by_node(facts: ClusterFacts) -> dict[str, list[tuple[int, _Disks | No
     """Return each node's guests, sorted, with their disks; None if a guest's configuration was not read."""
     view = replication_view(facts)
     found: dict[str, list[tuple[int, _Disks | None]]] = {}
-    for vmid, (owner, _) in sorted((view.guests or {}).items()):
+    for vmid, (owner, _) in sorted(view.guests.or_else({}).items()):
         conf = view.configs.get(vmid)
         disks = None if conf is None else _Disks(storages_of(conf), tuple(_host_paths(conf.options)))
         found.setdefault(owner, []).append((vmid, disks))
@@ -245,14 +246,14 @@ def _is_path_of(device: BlockDevice, path: str) -> bool:
 
 def running_guests(node: NodeFacts) -> AtRisk:
     """Return the guests that run on *node*."""
-    processes = node.guest_processes.value if node.guest_processes else None
+    processes = node[GUESTS].processes.or_none
     return AtRisk(vmids=tuple(sorted(processes.with_process))) if processes else AtRisk(is_complete=False)
 
 
 def guest_label(facts: ClusterFacts, vmid: int) -> str:
     """Return ``VM 100 (web)`` or ``CT 101``, wherever the guest is now; ``guest 100`` if no node lists it."""
     for node in facts.responding_nodes:
-        here = node.guests_here.value if node.guests_here else None
+        here = node[GUESTS].listed.or_none
         for kind, guests in (("VM", here.vms), ("CT", here.containers)) if here else ():
             if guest := next((guest for guest in guests if guest.vmid == vmid), None):
                 return f"{kind} {vmid}" + (f" ({guest.name})" if guest.name else "")

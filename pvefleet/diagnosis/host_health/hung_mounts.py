@@ -24,7 +24,8 @@ from pvefleet.diagnosis.host_health.guests_at_risk import (
 )
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.room import STORAGE_ERRORS, STORAGE_STATES
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.room import ROOM, STORAGE_ERRORS, STORAGE_STATES
 from pvefleet.facts.host.usage import STATISTICS
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.storage.mounts import MOUNTS, Mount
@@ -75,7 +76,7 @@ def suspected_storages(facts: ClusterFacts) -> dict[str, list[str]]:
         seen, status = node.get(MOUNTS), _storage_states(node)
         if status is None or not is_hanging(node, status):
             continue
-        if seen is None or seen.value is None or _hung_mounts(node):
+        if seen is None or not seen.is_read or _hung_mounts(node):
             continue
         responding = {mount.directory for mount in seen.value}
         for storage in _remote_storages(facts, node):
@@ -97,7 +98,7 @@ def offline_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
     hung = hung_storages(facts)
     for node in facts.responding_nodes:
         status = _storage_states(node)
-        for storage in (status.value or ()) if status else ():
+        for storage in status.or_else(()) if status else ():
             if storage.status == "inactive":
                 offline.setdefault(storage.name, []).append(node.name)
     for name, nodes in offline.items():
@@ -114,7 +115,7 @@ def _offline_finding(facts: ClusterFacts, name: str, nodes: Sequence[str], also_
     error = first_specific_error(own if also_offline else lines)
     evidence = [f"pvesm status on {node.name}: {error}"] if error else []
     seen = node.get(BACKUP_JOBS)
-    if jobs := [job.id for job in (seen and seen.value) or () if job.enabled and job.storage == name]:
+    if jobs := [job.id for job in (seen and seen.or_none) or () if job.enabled and job.storage == name]:
         evidence.append(f"backup jobs that need this storage: {listed(jobs)}")
     message = f"storage {name} is not online on {listed(nodes)}"
     failure = Failure(ObjectKind.STORAGE, name, tuple(nodes), errors=(error,), reason=error, is_lasting=bool(error))
@@ -134,7 +135,7 @@ def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
     blocks. A hung mount needs no confirmation. Overload can also delay the statistics, but does not rule out a fault.
     """
     seen, mounts = node.get(STATISTICS), node.get(MOUNTS)
-    if not (seen and seen.value and mounts) or mounts.value is None or seen.value.silent_seconds is None:
+    if not (seen and seen.or_none and mounts) or not mounts.is_read or seen.value.silent_seconds is None:
         return False
     if _hung_mounts(node):
         return False
@@ -146,7 +147,7 @@ def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
 
 
 def _storage_states(node: NodeFacts) -> Seen[tuple[StorageStatus, ...]] | None:
-    return node.room.storages if node.room else node.get(STORAGE_STATES)
+    return node[ROOM].storages if node.has(ROOM) else node.get(STORAGE_STATES)
 
 
 def _remote_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
@@ -160,14 +161,14 @@ def _storage_finding(facts: ClusterFacts, name: str, mounts: Mapping[str, Mount]
         mount = mounts[node.name]
         is_whole_mount = _storages_on(facts, node, mount) == (name,)
         on_node = on_mount(facts, node, mount.directory) if is_whole_mount else on_storage(facts, node, name)
-        running = node.guest_processes.value if node.guest_processes else None
+        running = node[GUESTS].processes.or_none
         is_in_use |= running is not None and not running.with_process.isdisjoint(on_node.vmids)
         at_risk |= AtRisk((), on_node.vmids, on_node.is_complete)
     nodes_by_state: dict[str, list[str]] = {}
     for node_name, mount in mounts.items():
         nodes_by_state.setdefault(_describe(mount), []).append(node_name)
     evidence = [*(f"{listed(nodes)}: {state}" for state, nodes in nodes_by_state.items()), at_risk.evidence]
-    storage = (replication_view(facts).storages or {}).get(name)
+    storage = replication_view(facts).storages.or_else({}).get(name)
     fix = GUESTS_ON_HUNG_STORAGE.fix if storage is None or type_of(storage).is_mounted else _REPAIR_SERVER
     kind = GUESTS_ON_HUNG_STORAGE if is_in_use else STORAGE_NOT_ONLINE
     message = f"storage {name} does not respond on {listed(list(mounts))}"
@@ -176,12 +177,12 @@ def _storage_finding(facts: ClusterFacts, name: str, mounts: Mapping[str, Mount]
 
 def _hung_mounts(node: NodeFacts) -> list[Mount]:
     seen = node.get(MOUNTS)
-    return [mount for mount in (seen.value or () if seen else ()) if mount.hangs or mount.error]
+    return [mount for mount in (seen.or_else(()) if seen else ()) if mount.hangs or mount.error]
 
 
 def _storages_on(facts: ClusterFacts, node: NodeFacts, mount: Mount) -> tuple[str, ...]:
     """Return the storages on a mount. Without storage.cfg, Proxmox VE's default mount point gives the name."""
-    if replication_view(facts).storages is None and mount.directory.startswith(_MOUNT_ROOT):
+    if not replication_view(facts).storages.is_read and mount.directory.startswith(_MOUNT_ROOT):
         return (mount.directory.removeprefix(_MOUNT_ROOT).partition("/")[0],)
     return on_mount(facts, node, mount.directory).storages
 

@@ -20,6 +20,7 @@ from pvefleet.diagnosis.host_health.guests_at_risk import (
     running_guests,
 )
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.kernel_log import KERNEL_LOG, MAX_MESSAGES, MAX_REPEATS, KernelEvent
 from pvefleet.facts.host.kernel_messages import Fault
 from pvefleet.facts.host.network import NETWORK
@@ -64,7 +65,7 @@ _FIX_TSO = (
 def kernel_log_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield one finding per node and kind of fault, and one for each container that reached its memory limit."""
     for node in facts.responding_nodes:
-        log = node[KERNEL_LOG].value
+        log = node[KERNEL_LOG].or_none
         if log is None:
             continue
         recent = _RecentFaults(facts, node, [event for event in log.events if event.age <= _RECENT_SECONDS])
@@ -100,7 +101,7 @@ class _RecentFaults:
         **names: PlaceholderValue,
     ) -> Finding:
         """Return a finding that quotes *events*. Its fix can show the log around the newest of them."""
-        machine = self.node.machine.value
+        machine = self.node.machine.or_none
         at = int((machine.clock if machine else 0) - events[0].age)
         window: dict[str, PlaceholderValue] = {"since": f"@{at - 10}", "until": f"@{at + 10}"}
         evidence = [*_quotes(events), *more, at_risk.evidence]
@@ -133,7 +134,7 @@ def _oom_findings(recent: _RecentFaults) -> Iterator[Finding]:
     if not (kills := recent.of(Fault.OOM_KILL)):
         return
     facts, node = recent.facts, recent.node
-    here = node.guests_here.value if node.guests_here else None
+    here = node[GUESTS].listed.or_none
     guests = (*here.vms, *here.containers) if here else ()
     stopped = [guest.vmid for guest in guests if guest.status == "stopped" and guest.vmid in _vmids(kills)]
     victims = listed(list(dict.fromkeys(_victim(facts, kill) for kill in kills)))
@@ -242,7 +243,7 @@ def _built_on(node: NodeFacts, names: Sequence[str]) -> set[str]:
     """Return the devices whose errors follow from those of the named devices: partitions, volumes and namespaces."""
     seen = node.get(BLOCK_DEVICES)
     namespaces = {name for name in names if name.startswith("nvme") and name.rpartition("n")[0] in names}
-    devices = [device for disk in (seen.value or () if seen else ()) for device in disk.with_descendants()]
+    devices = [device for disk in (seen.or_else(()) if seen else ()) for device in disk.with_descendants()]
     failing = [device for device in devices if {device.kernel_name, device.kernel_name.rpartition("n")[0]} & {*names}]
     children = (child for device in failing for child in device.children)
     return namespaces | {part.kernel_name for child in children for part in child.with_descendants()}
@@ -250,14 +251,14 @@ def _built_on(node: NodeFacts, names: Sequence[str]) -> set[str]:
 
 def _serial_numbers(node: NodeFacts, names: Sequence[str]) -> Iterator[str]:
     seen = node.get(BLOCK_DEVICES)
-    for disk in seen.value or () if seen else ():
+    for disk in seen.or_else(()) if seen else ():
         if disk.identifiers and {disk.kernel_name, disk.kernel_name.rpartition("n")[0]} & {*names[:_MAX_QUOTES]}:
             yield f"ID of {disk.kernel_name}: {disk.identifiers[0]}"
 
 
 def _hardware_findings(recent: _RecentFaults) -> Iterator[Finding]:
     node = recent.node
-    uptime = node.machine.value.uptime if node.machine.value else float("inf")
+    uptime = node.machine.value.uptime if node.machine.or_none else float("inf")
     corrected = [event for event in recent.of(Fault.CORRECTED_ERROR) if uptime - event.age > _BOOT_SECONDS]
     if errors := recent.of(Fault.HARDWARE_ERROR):
         message = f"the kernel on {node.name} reported uncorrected hardware errors{_in_devices(errors)}"
@@ -288,7 +289,7 @@ def _nic_findings(recent: _RecentFaults) -> Iterator[Finding]:
 def _guests_behind(facts: ClusterFacts, node: NodeFacts, nics: Sequence[str]) -> AtRisk:
     """Return the running guests on a bridge that is connected to one of *nics*, directly or by a bond or VLAN."""
     network, running = node.get(NETWORK), running_guests(node)
-    interfaces = network.interfaces.value if network else None
+    interfaces = network.interfaces.or_none if network else None
     if interfaces is None:
         return AtRisk(is_complete=False)
     connected, size = set(nics), 0

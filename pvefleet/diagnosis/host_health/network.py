@@ -11,6 +11,8 @@ from pvefleet.cluster.replicas.volumes import split_properties
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import NETWORK, PENDING_FILE, NetworkConfig
 from pvefleet.findings.network import (
     INTERFACE_NOT_WORKING,
@@ -124,7 +126,7 @@ class _NodeChecks:
 
     def _are_guests_known(self) -> bool:
         node = self.network.node
-        return all(part and part.value for part in (node.guest_processes, node.guests and node.guests.files))
+        return node[GUESTS].processes.is_read and bool(node[GUEST_CONFIGS].files.or_none)
 
     def _guests_on(self, bridges: Sequence[str]) -> list[int]:
         return _guests_on(self.facts, self.network.node, bridges)
@@ -135,7 +137,7 @@ def _guests_on(facts: ClusterFacts, node: NodeFacts, bridges: Sequence[str]) -> 
     running = set(running_guests(node))
     return [
         guest.vmid
-        for guest in (guest_inventory(facts).guests if running and bridges and node.guests else ())
+        for guest in (guest_inventory(facts).guests if running and bridges and node.has(GUEST_CONFIGS) else ())
         if guest.vmid in running
         and guest.conf
         and any(
@@ -150,7 +152,7 @@ def _guest_lines(guests: Sequence[int]) -> list[str]:
 
 
 def _pending_change_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
-    files = node[NETWORK].files.value
+    files = node[NETWORK].files.or_none
     if files is None or files.pending is None:
         return
     current = files.current or NetworkConfig((), {}, {})

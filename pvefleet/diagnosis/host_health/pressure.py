@@ -22,7 +22,7 @@ _MAX_DISKS = 3
 def pressure_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the findings about pressure. Swapping also saturates disks, so a lack of memory is reported alone."""
     for node in facts.responding_nodes:
-        if pressure := node[PRESSURE].value:
+        if pressure := node[PRESSURE].or_none:
             yield from list(_memory_findings(facts, node, pressure)) or _io_findings(facts, node, pressure)
 
 

@@ -35,7 +35,7 @@ def raid_findings(facts: ClusterFacts) -> Iterator[Finding]:
         for array in faulty_md_arrays(node):
             fix = _REBUILD_FIX if array.recovery else () if array.level else _NOT_STARTED_FIX
             yield _finding(facts, node, array, "RAID array", () if _has_failed(array) else fix)
-        mapped = node[MAPPED_DEVICES].value
+        mapped = node[MAPPED_DEVICES].or_none
         for array in filter(_is_faulty, mapped.raid_volumes if mapped else ()):
             first = RAID_FAILED.fix[0] if _has_failed(array) else _KEEP_DISKS if array.recovery else _REPAIR_VOLUME
             yield _finding(facts, node, array, "LVM RAID volume", (first, _LIST_VOLUMES))
@@ -45,7 +45,7 @@ def faulty_md_arrays(node: NodeFacts) -> list[RaidArray]:
     """Return the md arrays that have a finding. A guest's array that the node has assembled from its disks has none."""
     return [
         array
-        for array in node[RAID_ARRAYS].value or ()
+        for array in node[RAID_ARRAYS].or_else(())
         if _is_faulty(array) and not any(member.startswith(_GUEST_DISKS) for member in array.members)
     ]
 

@@ -19,9 +19,9 @@ from pvefleet.storage.types import uses_kernel_initiator
 def path_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the findings about each node's paths. A lost session below a multipath device counts as a lost path."""
     for node in facts.responding_nodes:
-        mapped = node[MAPPED_DEVICES].value
+        mapped = node[MAPPED_DEVICES].or_none
         devices = mapped.multipath if mapped else ()
-        down = [session for session in node[ISCSI_SESSIONS].value or () if session.state != "LOGGED_IN"]
+        down = [session for session in node[ISCSI_SESSIONS].or_else(()) if session.state != "LOGGED_IN"]
         yield from _multipath_findings(facts, node, devices, down)
         paths = {path for device in devices for path in (*device.active, *device.failed)}
         for session in down:

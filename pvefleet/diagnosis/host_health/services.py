@@ -14,6 +14,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.services import STOPPED_DAEMONS, UNIT_JOURNALS
 from pvefleet.facts.host.usage import STATISTICS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.health import SERVICE_DOWN, STATUS_DAEMON_STALLED
 
 _BOOT_SECONDS = 300
@@ -34,8 +35,8 @@ def daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each stopped daemon, unless the health section, which has its exact state, reports it."""
     for node in facts.responding_nodes:
         stopped, health = node.get(STOPPED_DAEMONS), node.get(HEALTH)
-        states = dict(health.units.value or ()) if health else {}
-        units = (*((stopped.value or ()) if stopped else ()), *_failed_daemons(facts, node))
+        states = dict(health.units.or_else(())) if health else {}
+        units = (*(stopped.or_else(()) if stopped else ()), *_failed_daemons(facts, node))
         for unit in dict.fromkeys(units):
             if unit not in states and not _may_be_queued(node, unit):
                 message, effect = f"service {unit} is not running on {node.name}", _EFFECTS.get(unit, _HA_EFFECT)
@@ -50,17 +51,17 @@ def _failed_daemons(facts: ClusterFacts, node: NodeFacts) -> Iterator[str]:
 
 
 def _is_ha_unused(facts: ClusterFacts) -> bool:
-    if not any(node.ha for node in facts.responding_nodes):
+    if not any(node.has(HA) for node in facts.responding_nodes):
         return False
     model = build_ha_model(facts)
-    return model.resources is not None and model.manager is not None and not model.has_resources
+    return model.resources.is_read and model.manager is not None and not model.has_resources
 
 
 def stalled_daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each running pvestatd that publishes nothing, unless its cause has a finding."""
     for node in facts.responding_nodes:
         seen = node.get(STATISTICS)
-        seconds = (seen.value.silent_seconds or 0) if seen and seen.value else 0
+        seconds = (seen.value.silent_seconds or 0) if seen and seen.or_none else 0
         if seconds < _STALLED_SECONDS or not is_status_daemon_running(node):
             continue
         if overload := tuple(overload_findings(node)):
@@ -77,11 +78,11 @@ def stalled_daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def is_status_daemon_running(node: NodeFacts) -> bool:
     """Check that pvestatd is known to be running on *node*."""
     stopped = node.get(STOPPED_DAEMONS)
-    return stopped is not None and stopped.value is not None and "pvestatd" not in stopped.value
+    return stopped is not None and stopped.is_read and "pvestatd" not in stopped.value
 
 
 def _may_be_queued(node: NodeFacts, unit: str) -> bool:
     """Check that the node has just booted, and that systemd has not tried to start *unit* yet."""
-    journals, machine = node.get(UNIT_JOURNALS), node.machine.value
-    has_logged = bool(journals and journals.value and journals.value.get(unit))
+    journals, machine = node.get(UNIT_JOURNALS), node.machine.or_none
+    has_logged = bool(journals and journals.or_none and journals.value.get(unit))
     return machine is not None and machine.uptime < _BOOT_SECONDS and not has_logged

@@ -30,7 +30,7 @@ def stalled_task_findings(facts: ClusterFacts) -> Iterator[Finding]:
     While a storage of the node hangs, every idle task that was sampled is reported.
     """
     for node in facts.responding_nodes:
-        for task in node[SILENT_TASKS].value or ():
+        for task in node[SILENT_TASKS].or_else(()):
             limit = _BLOCKED_SECONDS if task.blocked or task.upid.type in _REBOOT_TASKS else _IDLE_SECONDS
             is_stalled = not task.is_working and (task.silent_seconds >= limit or has_blocked_storage(node))
             if is_stalled and _WAITS_FOR_ANOTHER_BACKUP not in task.last_line:

@@ -28,7 +28,7 @@ def with_thin_pool_as_cause(facts: ClusterFacts, finding: Finding) -> Finding:
     causes = []
     for node in facts.responding_nodes:
         seen = node.get(MACHINE_STATES)
-        states = seen.value.vms if seen and seen.value else {}
+        states = seen.value.vms if seen and seen.or_none else {}
         paused = [vm for vmid, vm in states.items() if str(vmid) in finding.affected]
         used = {vm.volumes[disk].partition(":")[0] for vm in paused for disk in vm.failed_disks if disk in vm.volumes}
         for fault in pool_faults(node) if paused else ():

@@ -26,12 +26,12 @@ def pool_state_findings(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.responding_nodes:
         if (section := node.get(POOL_STATES)) is None:
             continue
-        states, details = section[0].value or {}, section[1].value
+        states, details = section[0].or_else({}), section[1].or_none
         for pool, state in states.items():
             if state == DEGRADED:
                 status = details.statuses.get(pool) if details else None
                 yield _degraded_finding(facts, node, pool, status)
-                if status and status.value:
+                if status and status.or_none:
                     yield from _data_error_findings(facts, node, pool, status.value)
             elif state != ONLINE:
                 yield _stopped_finding(
@@ -42,9 +42,9 @@ def pool_state_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def pool_error_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the findings about pools that are ONLINE, but have errors or do not respond."""
     for node in facts.responding_nodes:
-        details = node[POOL_ERRORS].value
+        details = node[POOL_ERRORS].or_none
         for pool, status in details.statuses.items() if details else ():
-            if status.value:
+            if status.or_none:
                 yield from _device_error_findings(facts, node, pool, status.value)
                 yield from _data_error_findings(facts, node, pool, status.value)
             elif is_hanging(node, status):
@@ -56,7 +56,7 @@ def pool_error_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _degraded_finding(facts: ClusterFacts, node: NodeFacts, pool: str, seen: Seen[PoolStatus] | None) -> Finding:
-    status, risk = seen.value if seen else None, guests_at_risk.on_pool(facts, node, pool)
+    status, risk = seen.or_none if seen else None, guests_at_risk.on_pool(facts, node, pool)
     message = f"ZFS pool {pool} on {node.name} is degraded"
     if status is None:
         reason = f": {seen.problem.message}" if seen and seen.problem else ""

@@ -93,7 +93,9 @@ class _Investigator:
         self._notes: list[str] = []
         self._shifts = dict.fromkeys((member.name for member in facts.nodes), 0.0)
         for member in facts.responding_nodes:
-            if (machine := member.machine.value) and abs(machine.clock_offset) > _MIN_SHIFT + machine.clock_uncertainty:
+            if (machine := member.machine.or_none) and abs(
+                machine.clock_offset
+            ) > _MIN_SHIFT + machine.clock_uncertainty:
                 self._shifts[member.name] = machine.clock_offset
                 self._notes.append(_clock_note(member.name, machine.clock_offset))
 
@@ -132,7 +134,7 @@ class _Investigator:
         return Investigation(tuple(outages), recorders, power, tuple(self._unread), tuple(self._notes))
 
     def _find_outages(self, limit: int) -> list[Outage]:
-        node, machine = self._node, self._node.machine.value
+        node, machine = self._node, self._node.machine.or_none
         names = {peer.nodeid: peer.name for peer in membership(self._facts).peers}
         outage = Outage(1, node.name, node.pve_name, self._inquiry.now, names=names)
         if not node.responded:
@@ -300,7 +302,7 @@ class _Investigator:
         if seen.problem and not (optional and seen.kind is ProblemKind.ABSENT):
             reason = "timed out" if seen.kind is ProblemKind.TIMED_OUT else seen.problem.message
             self._unread[f"{title} on {node}: {reason}"] = None
-        return seen.value
+        return seen.or_none
 
     def _journal(self, node: str, source: Source | None, shift: float | None = None) -> tuple[Event, ...] | None:
         origin = Origin.JOURNAL if node == self._node.name else Origin.PEER

@@ -18,7 +18,7 @@ def black_box_records(facts: ClusterFacts, node: NodeFacts) -> list[tuple[str, R
     records = [
         (holder.name, record)
         for holder in facts.responding_nodes
-        for summary in holder[BOOT_RECORDS].value or ()
+        for summary in holder[BOOT_RECORDS].or_else(())
         if summary.node == node.pve_name
         and not is_in_another_cluster(read_fingerprint(summary.fingerprint), facts.fingerprint)
         for record in (summary.before_boot, summary.running)

@@ -55,7 +55,7 @@ def build_report(
 ) -> RebootCauseReport:
     """Return the report, with a verdict and a timeline for each outage."""
     state, finding = node_state(facts, node)
-    machine, outages = node.machine.value, investigation.outages
+    machine, outages = node.machine.or_none, investigation.outages
     boots = tuple(_ended_boot(outage, investigation.recorders) for outage in outages)
     guests: tuple[MissingGuest, ...] | None
     guests, guest_note = None, f"{node.name} could not be read, and its guests may still be running"

@@ -123,7 +123,7 @@ def parse_agent(answers: Answers) -> Agent | None:
         version, _, written = text.strip().partition(" ")
         return Agent(version, answers.ended - int(written)) if written.isdecimal() else None
 
-    return answers.read("agent", FOLDER, parse).value
+    return answers.read("agent", FOLDER, parse).or_none
 
 
 def parse_last_seen(answers: Answers) -> Seen[tuple[LastSeen, ...]] | None:

@@ -166,7 +166,7 @@ def parse_archive_configs(answers: Answers, types: Mapping[str, str]) -> dict[st
     if output.problem:
         kind = ProblemKind.NOT_READ if output.kind is ProblemKind.FAILED else output.problem.kind
         return dict.fromkeys(types, Seen(_COMMAND, problem=Problem(kind, output.problem.message)))
-    parts = output.value or []
+    parts = output.or_else([])
     blocks = {volid: (word, text) for word, volid, text in zip(parts[1::3], parts[2::3], parts[3::3], strict=True)}
     return {volid: _observation(guest_type, *blocks.get(volid, ("", ""))) for volid, guest_type in types.items()}
 

@@ -95,7 +95,7 @@ def _rebuild(text: str) -> Rebuild | None:
 
 
 def _parse_state(answers: Answers) -> Seen[RestoreState]:
-    origin = answers.read("restore-origin", f"/etc/pve/{ORIGIN}", _first_line).value or ""
+    origin = answers.read("restore-origin", f"/etc/pve/{ORIGIN}", _first_line).or_none or ""
 
     def parse(text: str) -> RestoreState:
         lines = text.split("\n", 3)

@@ -10,6 +10,7 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from parsers import guest_conf
 from parsers.errors import ParseError
@@ -139,9 +140,9 @@ def guests_here(answers: Answers) -> Seen[LocalGuests]:
     """Return the guests whose configuration the node owns, as ``qm list`` and ``pct list`` do."""
     files = guest_configs.own_files(answers, NAMES, _NAMED)
     running = processes(answers)
-    if files.value is None:
+    if not files.is_read:
         return Seen(files.source, problem=files.problem)
-    if running.value is None:
+    if not running.is_read:
         return Seen(running.source, problem=running.problem)
     ordered = sorted(files.value, key=lambda file: file.vmid)
     vms, containers = (
@@ -204,9 +205,19 @@ def _processes(text: str) -> GuestProcesses:
     return GuestProcesses(vms, frozenset(containers), vms & backup["paused-for-backup"], vms & backup["no-answer"])
 
 
+class GuestListing(NamedTuple):
+    """The guests that a node owns with their states, all guest processes on the node, and its pending imports."""
+
+    listed: Seen[LocalGuests]
+    processes: Seen[GuestProcesses]
+    imports: Seen[tuple[pending_imports.PendingImport, ...]] | None
+    """None in a recording from before this source existed."""
+
+
 GUESTS = ParsedSection(
     "guests",
     SOURCES,
-    lambda answers: (guests_here(answers), processes(answers), pending_imports.parse_pending_imports(answers)),
+    lambda answers: GuestListing(
+        guests_here(answers), processes(answers), pending_imports.parse_pending_imports(answers)
+    ),
 )
-"""The guests that the node owns with their states, all guest processes on the node, and its pending imports."""

@@ -85,7 +85,7 @@ printf '%s\\n' "$list" | (
 
 def parse_replica_files(answers: Answers) -> Mapping[str, FileScan]:
     """Return the completed scans by dataset. For any other dataset, it is unknown whether its files have changed."""
-    return answers.read(_NAME, "the files of container replicas", _scans).value or {}
+    return answers.read(_NAME, "the files of container replicas", _scans).or_else({})
 
 
 def _scans(text: str) -> Mapping[str, FileScan]:

@@ -233,7 +233,7 @@ def parse_replication(answers: Answers) -> ReplicationFacts:
         storages=storages(answers),
         held=held_snapshots(answers),
         disks=answers.read("replication-disks", "zfs list", _disks, absent=zfs.ABSENT),
-        pool_states=imported_pools(answers).value,
+        pool_states=imported_pools(answers).or_none,
     )
 
 
@@ -319,5 +319,5 @@ def _held(text: str) -> tuple[HeldSnapshot, ...]:
 
 REPLICATION_CONFIG = ParsedSection("replication-config", CONFIG_SOURCES, parse_replication)
 """The cheap part of REPLICATION: the configuration of replication jobs and storages."""
-REPLICATION = ParsedSection("replication", SOURCES, parse_replication)
+REPLICATION = ParsedSection("replication", SOURCES, parse_replication, subsets=(REPLICATION_CONFIG,))
 """The replication jobs, and the state of the jobs that the node runs."""

@@ -131,7 +131,7 @@ def parse_capacity(answers: Answers) -> CapacityFacts:
         qemu=parse_qemu(answers),
         files=answers.read(FILES.name, "the ISO images and snippets of local storages", read_files),
         host_paths=answers.read(HOST_PATHS.name, "the sources of lxc.mount.entry", read_host_paths),
-        sharing=answers.read("room-storages", "pvesm status", read_sharing).value or {},
+        sharing=answers.read("room-storages", "pvesm status", read_sharing).or_else({}),
     )
 
 
@@ -196,14 +196,14 @@ def free_bytes(text: str) -> int:
     return int(text)
 
 
-ROOM = ParsedSection("room", SOURCES, parse_capacity)
-"""The node's capacity for guests: memory, CPUs, bridges and available storages."""
 HOST_RESOURCES = ParsedSection(
     "host-resources", [source for source in SOURCES if source not in STORAGE_SOURCES], parse_capacity, notes_only=True
 )
 """ROOM without ``pvesm status``, for which one hung share would delay a rescue."""
 STORAGES = ParsedSection("storages", STORAGE_SOURCES, parse_capacity)
 """Only the storage part of ROOM: which storages are available on the node, and how full they are."""
+ROOM = ParsedSection("room", SOURCES, parse_capacity, subsets=(STORAGES, HOST_RESOURCES))
+"""The node's capacity for guests: memory, CPUs, bridges and available storages."""
 
 
 def parse_storage_states(answers: Answers) -> Seen[tuple[StorageStatus, ...]]:

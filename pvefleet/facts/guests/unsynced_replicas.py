@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.replication import REPLICATION
 
 _VOLUME_TYPES = ("vm", "base", "subvol", "basevol")
 
@@ -12,8 +13,8 @@ def unsynced_replicas(facts: ClusterFacts) -> list[tuple[int, str]]:
 
     A migration takes the state of the guest's jobs along. A failover, a recovery and a restore do not.
     """
-    quorate = [node for node in facts.responding_nodes if node.is_known_quorate and node.replication]
-    owned = next((node.guests_owned.value for node in quorate if node.guests_owned.value), None)
+    quorate = [node for node in facts.responding_nodes if node.is_known_quorate and node.has(REPLICATION)]
+    owned = next((node.guests_owned.value for node in quorate if node.guests_owned.or_none), None)
     if owned is None:
         return []
     owners = {guest.vmid: guest.node for guest in owned.guests}
@@ -29,17 +30,17 @@ def unsynced_replicas(facts: ClusterFacts) -> list[tuple[int, str]]:
 
 def _synced_replicas(owner: NodeFacts) -> set[tuple[int, str]]:
     """Return the guest and the target of each job that has succeeded since the guest arrived on *owner*."""
-    if owner.replication is None:
+    if not owner.has(REPLICATION):
         return set()
-    jobs = owner.replication.jobs.value.jobs if owner.replication.jobs.value else ()
+    jobs = owner[REPLICATION].jobs.value.jobs if owner[REPLICATION].jobs.or_none else ()
     not_reversed = {(job.guest, job.source) for job in jobs if job.target == owner.pve_name}
     return {
-        (state.guest, state.target) for state in owner.replication.states.value or () if state.last_sync
+        (state.guest, state.target) for state in owner[REPLICATION].states.or_else(()) if state.last_sync
     } - not_reversed
 
 
 def _guests_with_replicas(node: NodeFacts) -> set[int]:
     """Return the guests whose volumes on *node* have replication snapshots. A salvaged volume belongs to no guest."""
-    held = node.replication.held.value if node.replication else None
+    held = node[REPLICATION].held.or_none
     names = (snapshot.dataset.rpartition("/")[2].split("-") for snapshot in held or ())
     return {int(name[1]) for name in names if name[0] in _VOLUME_TYPES and name[1:] and name[1].isdecimal()}

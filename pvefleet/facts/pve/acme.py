@@ -89,7 +89,7 @@ SOURCES = (
 
 def parse_acme(answers: Answers) -> Seen[AcmeFacts]:
     """Return the node's ACME configuration and the status of its last order."""
-    orders = answers.read("acme-orders", "/var/log/pve/tasks/index", _order_status).value or ""
+    orders = answers.read("acme-orders", "/var/log/pve/tasks/index", _order_status).or_none or ""
     return answers.read("acme", "/etc/pve/priv/acme", lambda text: _parse(text, orders))
 
 

@@ -50,7 +50,7 @@ class CertificateFacts:
     @property
     def broken_keys(self) -> dict[KeyRole, KeyPair]:
         """The key pairs whose private key is known to be unusable."""
-        pairs = (self.keys.value or ()) if self.keys else ()
+        pairs = self.keys.or_else(()) if self.keys else ()
         return {pair.role: pair for pair in pairs if pair.state is not KeyState.MATCHES}
 
     def file(self, path: str) -> Certificate | None:
@@ -58,7 +58,7 @@ class CertificateFacts:
         return next(
             (
                 certificate
-                for certificate in self.files.value or ()
+                for certificate in self.files.or_else(())
                 if certificate.path == path and certificate.expires_at is not None
             ),
             None,

@@ -12,5 +12,5 @@ SOURCES = (health.AUTHKEY, Source("authority", f"sha256sum {CA_CERTIFICATE}", 2,
 
 def fingerprint(answers: Answers) -> ClusterFingerprint:
     """Return the node's cluster fingerprint. Digests that were not requested or could not be read are empty."""
-    authority = answers.read("authority", CA_CERTIFICATE, health.digest).value
-    return ClusterFingerprint(health.authkey(answers).value or "", (authority,) if authority else ())
+    authority = answers.read("authority", CA_CERTIFICATE, health.digest).or_none
+    return ClusterFingerprint(health.authkey(answers).or_none or "", (authority,) if authority else ())

@@ -355,13 +355,13 @@ def _running_migrations(text: str) -> tuple[RunningMigration, ...]:
 
 
 def _last_stop_of_all_guests(answers: Answers) -> int:
-    tasks = answers.read("ha-tasks", "", task_index.read).value or ()
+    tasks = answers.read("ha-tasks", "", task_index.read).or_else(())
     return max((task.upid.starttime for task in tasks if task.upid.type == "stopall"), default=0)
 
 
 def _failing_migrations(answers: Answers) -> Iterator[FailingMigration]:
     by_guest: dict[int, list[task_index.Task]] = {}
-    tasks = answers.read("ha-tasks", "", task_index.read).value or ()
+    tasks = answers.read("ha-tasks", "", task_index.read).or_else(())
     for task in sorted(tasks, key=lambda task: -task.upid.starttime):
         if task.endtime is not None and task.upid.type in _MIGRATION_TYPES and task.upid.id.isdigit():
             by_guest.setdefault(int(task.upid.id), []).append(task)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
@@ -72,5 +73,13 @@ def _mentions(text: str) -> Mentions:
     return Mentions(tuple(folders), tuple(lines))
 
 
-MENTIONS = ParsedSection("mentions", SOURCES, lambda answers: (parse_mentions(answers), ceph_services(answers)))
-"""Every line of the cluster's configuration that names a node, and the Ceph services on the nodes."""
+class NodeMentions(NamedTuple):
+    """Every line of the cluster's configuration that names a node, and the Ceph services on this node."""
+
+    references: Seen[Mentions]
+    ceph_services: Seen[tuple[str, ...]]
+
+
+MENTIONS = ParsedSection(
+    "mentions", SOURCES, lambda answers: NodeMentions(parse_mentions(answers), ceph_services(answers))
+)

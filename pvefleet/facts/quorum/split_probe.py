@@ -106,12 +106,12 @@ def parse_probe(answers: Answers) -> SplitProbe | None:
     """Return the answers to :func:`probe_sources`, or None if the node was not asked."""
     if "link-pings" not in answers.by_name:
         return None
-    times = answers.read("authkey-times", "stat", _numbers, exits=(0, 1)).value or ()
-    versions = answers.read("database-version", database.PATH, _numbers).value
+    times = answers.read("authkey-times", "stat", _numbers, exits=(0, 1)).or_else(())
+    versions = answers.read("database-version", database.PATH, _numbers).or_none
     return SplitProbe(
-        pings=answers.read("link-pings", "ping", _pings).value or {},
-        neighbours=answers.read("link-neighbours", "ip neigh", _neighbours).value or (),
-        errors=answers.read("corosync-errors", "journalctl -u corosync", _errors).value or (),
+        pings=answers.read("link-pings", "ping", _pings).or_else({}),
+        neighbours=answers.read("link-neighbours", "ip neigh", _neighbours).or_else(()),
+        errors=answers.read("corosync-errors", "journalctl -u corosync", _errors).or_else(()),
         is_key_missing=health.authkey(answers).kind is ProblemKind.ABSENT,
         key_changed_at=times[0] if times else None,
         is_key_unloaded=len(times) == 2 and times[0] > times[1],

@@ -105,7 +105,7 @@ STOP_SOURCES = (
 def parse_ceph(answers: Answers) -> CephFacts:
     """Return what the node reports about Ceph."""
     daemons = _daemons(answers)
-    if daemons.value and not daemons.value.monitors:
+    if daemons.or_none and not daemons.value.monitors:
         return CephFacts(daemons)
     return CephFacts(
         daemons=daemons,
@@ -129,7 +129,7 @@ def _noout_by(answers: Answers) -> Seen[str]:
 
 def parse_ceph_stop(answers: Answers) -> CephStop:
     """Return whether the node's Ceph daemons can be stopped."""
-    daemons, refused = _daemons(answers).value, (0, _BUSY, _UNKNOWN)
+    daemons, refused = _daemons(answers).or_none, (0, _BUSY, _UNKNOWN)
     osds = answers.read("ceph-stop-osds", "ceph osd ok-to-stop", ceph_osd_ok_to_stop.read, exits=refused)
     monitors = answers.read("ceph-stop-monitors", "ceph mon ok-to-stop", _refusal, exits=refused)
     return CephStop(

@@ -81,7 +81,7 @@ def parse_disks(answers: Answers) -> Seen[tuple[Disk, ...]]:
 
 def _disks(text: str) -> tuple[Disk, ...]:
     probes = split_probes(text)
-    listing = probes.read("script", "/sys/block", str).value or ""
+    listing = probes.read("script", "/sys/block", str).or_none or ""
     skipped, disks = dict(_SKIPPED.findall(listing)), []
     for line in _SKIPPED.sub("", listing).splitlines():
         name, _, states = line.partition(" ")
@@ -93,7 +93,7 @@ def _disks(text: str) -> tuple[Disk, ...]:
 
 def _read_smart(probes: Answers, name: str) -> Seen[Smart]:
     seen = probes.read(name, f"smartctl /dev/{name}", _smart, exits=_ANY_EXIT)
-    if seen.value and seen.value.passed is None and seen.value.has_error:
+    if seen.or_none and seen.value.passed is None and seen.value.has_error:
         return Seen(seen.source, problem=Problem(ProblemKind.FAILED, seen.value.message))
     return seen
 

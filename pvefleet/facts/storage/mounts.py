@@ -54,7 +54,7 @@ def parse_mounts(answers: Answers) -> Seen[tuple[Mount, ...]]:
     answer, sample = answers.by_name.get(_NAME), load.highest(answers.load_samples)
     if answer is not None and answer.timed_out and not (sample and sample.is_overloaded):
         finished = replace(answers, by_name={_NAME: replace(answer, exit=0)}).read(_NAME, _SOURCE, _mounts)
-        if any(mount.hangs for mount in finished.value or ()):
+        if any(mount.hangs for mount in finished.or_else(())):
             return finished
     return answers.read(_NAME, _SOURCE, _mounts)
 

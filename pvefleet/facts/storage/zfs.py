@@ -115,7 +115,7 @@ def parse_zfs(answers: Answers) -> ZfsFacts:
         datasets=answers.read("zfs-datasets", "zfs list", _datasets, absent=ABSENT),
         snapshots=answers.read("zfs-snapshots", "zfs list -t snapshot", _snapshots, absent=ABSENT),
         version=answers.read("storage-version", "dpkg-query", _version),
-        pool_states=imported_pools(answers).value,
+        pool_states=imported_pools(answers).or_none,
     )
 
 

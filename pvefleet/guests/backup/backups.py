@@ -18,7 +18,7 @@ from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupAttempt, BackupJob
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.guests.backup.restore_points import ListingGap, RestorePoints, cluster_nodes, restore_points
 from pvefleet.guests.inventory import Guest, guest_inventory
 
@@ -143,7 +143,7 @@ def job_coverage(facts: ClusterFacts) -> Mapping[int, Coverage]:
 
 def _coverage(facts: ClusterFacts, readers: Sequence[NodeFacts], guests: Sequence[Guest]) -> dict[int, Coverage]:
     """Return the jobs of *guests* according to the first of *readers* that could read them."""
-    copies = (seen.value for node in readers if (seen := node.get(BACKUP_JOBS)))
+    copies = (seen.or_none for node in readers if (seen := node.get(BACKUP_JOBS)))
     jobs = next((copy for copy in copies if copy is not None), None)
     inventory = guest_inventory(facts)
     certain = jobs is not None and (inventory.pools is not None or not any(job.pool and job.enabled for job in jobs))
@@ -179,8 +179,8 @@ def _runs_on(job: BackupJob, node: str) -> bool:
 def _storages(readers: Sequence[NodeFacts]) -> Mapping[str, Storage]:
     """Return the storages according to the first of *readers* that has read storage.cfg; empty if none has."""
     for node in readers:
-        replication = node.get(REPLICATION) or node.get(REPLICATION_CONFIG)
-        if replication and replication.storages.value is not None:
+        replication = node.get(REPLICATION)
+        if replication and replication.storages.is_read:
             return {storage.id: storage for storage in replication.storages.value}
     return {}
 
@@ -281,4 +281,4 @@ def _undamaged_points(facts: ClusterFacts) -> list[RestorePoint]:
 
 def _attempts_on(node: NodeFacts) -> tuple[BackupAttempt, ...]:
     seen = node.get(BACKUP_TASKS)
-    return (seen.value or ()) if seen else ()
+    return seen.or_else(()) if seen else ()

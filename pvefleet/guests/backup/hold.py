@@ -59,7 +59,7 @@ class HeldFor:
 
 
 def _record_on(facts: ClusterFacts, node: str) -> Mapping[int, HeldGuest] | None:
-    return next((member[HELD_GUESTS].value for member in facts.responding_nodes if member.name == node), None)
+    return next((member[HELD_GUESTS].or_none for member in facts.responding_nodes if member.name == node), None)
 
 
 def are_held(facts: ClusterFacts, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
@@ -102,9 +102,9 @@ def _holds_only(guest: HeldGuest, keep: Sequence[str]) -> bool:
 def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
     """Check that the CRM has dropped these guests. Until then, an LRM may still start them."""
     ha = build_ha_model(facts)
-    if ha.resources is None or ha.files is None or ha.files.manager.problem:
+    if not ha.resources.is_read or ha.files is None or ha.files.manager.problem:
         return unmet("the HA configuration (/etc/pve/ha) could not be read")
-    resources, disarm = ha.resources, ha.manager.disarm if ha.manager else None
+    resources, disarm = ha.resources.value, ha.manager.disarm if ha.manager else None
     # A disarmed CRM drops no resource. pvefleet.ha.keep_stopped protects the guests when HA is armed.
     services = () if disarm and disarm.state == "disarmed" and is_natively_disarmed(ha) else ha.services
 

@@ -33,9 +33,9 @@ _UNFINISHED_RESTORE = (
 def _is_released_by_hand(facts: ClusterFacts, guest: HeldGuest) -> bool:
     """Check that the operator has enabled everything that a partial release had left disabled."""
     node = next(iter(quorate_nodes(facts) or facts.responding_nodes))
-    ha, replication = node.get(HA), node.get(REPLICATION)
-    resources = ha.files.value.resources.value if ha and ha.files.value else None
-    jobs = replication.jobs.value if replication else None
+    ha, replication = node.get(HA), node[REPLICATION] if REPLICATION in node.sections else None
+    resources = ha.files.value.resources.or_none if ha and ha.files.or_none else None
+    jobs = replication.jobs.or_none if replication else None
     if not guest.released or guest.onboot or guest.backup_jobs or resources is None or jobs is None:
         return False
     is_ignored = any(resource.vmid == guest.vmid and resource.state == "ignored" for resource in resources)
@@ -47,11 +47,11 @@ def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the findings about what a restore has left undone. The held guests of a node are grouped by their fix."""
     yield from recorded_data_findings(facts)
     yield from _ended_hold_findings(facts)
-    if not (held := held_guests(facts)):
+    if not (held := held_guests(facts).or_none):
         return
     yield from _stopped_backup_findings(facts, [guest for guest in held.values() if guest.site])
     names = {node.pve_name: node.name for node in facts.nodes}
-    lists = (node.guests_owned.value for node in reversed(quorate_nodes(facts) or facts.responding_nodes))
+    lists = (node.guests_owned.or_none for node in reversed(quorate_nodes(facts) or facts.responding_nodes))
     owners = {guest.vmid: names.get(guest.node, guest.node) for owned in lists if owned for guest in owned.guests}
     groups: dict[tuple[str, str, Fix], list[HeldGuest]] = {}
     for vmid, guest in sorted(held.items()):

@@ -21,7 +21,10 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HeldGuest
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.observation import Seen
 from pvefleet.findings.standby import COUNTERPART_IS_NEWER, COUNTERPART_MAY_RUN, SITE_UNKNOWN
 from pvefleet.guests.backup.restore_tests import guest_identity, is_test_guest
 from pvefleet.guests.inventory import Guest, guest_inventory
@@ -114,15 +117,19 @@ class SiteGuests:
     """The guests of one cluster, indexed for :meth:`counterparts`. *problem* says why they are not fully known."""
 
     def __init__(self, facts: ClusterFacts) -> None:
-        held, inventory = held_guests(facts), guest_inventory(facts)
+        held, inventory = held_guests(facts).or_none, guest_inventory(facts)
         self.problem = "" if inventory.known and held is not None else "its guests could not be read"
         running: dict[int, list[str]] = {}
         for node in facts.responding_nodes:
-            if (processes := node.guest_processes and node.guest_processes.value) is None:
+            if (processes := node[GUESTS].processes.or_none) is None:
                 self.problem = f"the running guests on {node.name} could not be read"
             for vmid in processes.running if processes else ():
                 running.setdefault(vmid, []).append(node.name)
-        lists = (node.guests.ha.value for node in (*quorate_nodes(facts), *facts.responding_nodes) if node.guests)
+        lists = (
+            node[GUEST_CONFIGS].ha.or_none
+            for node in (*quorate_nodes(facts), *facts.responding_nodes)
+            if node.has(GUEST_CONFIGS)
+        )
         resources = next((found for found in lists if found is not None), None)
         self.problem = self.problem or ("its HA resources could not be read" if resources is None else "")
         by_ha = {resource.vmid for resource in resources or () if (resource.state or "started") in _RUNNING_HA_STATES}
@@ -130,7 +137,7 @@ class SiteGuests:
         self.by_vmid = {vmid: SiteGuest(vmid, "", (), tuple(nodes), False, None) for vmid, nodes in running.items()}
         self._by_identity: dict[str, list[int]] = {}
         started, restored = _last_tasks(facts, _START_TASKS), _last_tasks(facts, _RESTORE_TASKS)
-        records = takeover_records(facts) or {}
+        records = takeover_records(facts).or_else({})
         for guest in inventory.guests:
             if is_test_guest(guest):
                 self.by_vmid.pop(guest.vmid, None)
@@ -174,7 +181,7 @@ def _last_tasks(facts: ClusterFacts, types: Sequence[str]) -> dict[str, int]:
     times: dict[str, int] = {}
     for node in facts.responding_nodes:
         seen = node.get(TASK_HISTORY)
-        for task in seen.value.tasks if seen and seen.value else ():
+        for task in seen.value.tasks if seen and seen.or_none else ():
             if task.upid.type in types and (task.status is None or task.succeeded):
                 times[task.upid.id] = max(task.upid.starttime, times.get(task.upid.id, 0))
     return times
@@ -213,15 +220,15 @@ def site_problem(facts: ClusterFacts, site: str) -> str:
     return guests_by_site(facts)[site].problem if other and other.responding_nodes else ""
 
 
-def takeover_records(facts: ClusterFacts) -> Mapping[int, Takeover] | None:
-    """Return all records by VMID, including those of deleted guests; None if no node could read them."""
-    copies = (seen.value for node in (*quorate_nodes(facts), *facts.responding_nodes) if (seen := node.get(TAKEOVERS)))
-    return next((records for records in copies if records is not None), None)
+def takeover_records(facts: ClusterFacts) -> Seen[Mapping[int, Takeover]]:
+    """Return all records by VMID, including those of deleted guests."""
+    copies = (node[TAKEOVERS] for node in (*quorate_nodes(facts), *facts.responding_nodes))
+    return Seen.derived("the record of takeovers", next((copy.value for copy in copies if copy.is_read), None))
 
 
 def takeover_of(facts: ClusterFacts, guest: Guest) -> Takeover | None:
     """Return the record of *guest*. The record of an earlier guest with its VMID does not count."""
-    record = (takeover_records(facts) or {}).get(guest.vmid)
+    record = takeover_records(facts).or_else({}).get(guest.vmid)
     if record is None or guest.conf is None:
         return record
     identity = guest_identity(guest.type, guest.conf)
@@ -232,13 +239,13 @@ def takeover_of(facts: ClusterFacts, guest: Guest) -> Takeover | None:
 
 def site_held_for(facts: ClusterFacts, vmid: int) -> str:
     """Return the cluster for which a guest is held; empty if there is none."""
-    held = (held_guests(facts) or {}).get(vmid)
+    held = held_guests(facts).or_else({}).get(vmid)
     return held.site if held else ""
 
 
 def require_not_held(facts: ClusterFacts, vmid: int) -> None:
     """Raise Refused if a guest is or may be held for another cluster. *facts* must hold HELD_GUESTS."""
-    if held_guests(facts) is None:
+    if not held_guests(facts).is_read:
         raise Refused(UNREAD_HOLDS, hint=suggest(f"{PROGRAM} cluster.check"))
     if site := site_held_for(facts, vmid):
         step = pvefleet_step("check that cluster and release the guest", f"{PROGRAM} guest.start {vmid}")

@@ -61,7 +61,7 @@ class RestorePoints:
 def restore_points(facts: ClusterFacts, scope: BackupScope = RESTORE_POINTS) -> RestorePoints:
     """Merge the nodes' listings of the section *scope*, which *facts* must hold."""
     peers, nodes = membership(facts).peers, cluster_nodes(facts)
-    storages = {node.name: value for node in nodes if (value := node[scope].value)}
+    storages = {node.name: value for node in nodes if (value := node[scope].or_none)}
     listings = [(name, listing) for name, value in storages.items() for listing in value.listings]
     complete = {listing.storage: listing for _, listing in listings if listing.backups is not None}
     listings = [(name, complete.get(own.storage, own) if own.is_delegated else own) for name, own in listings]
@@ -90,7 +90,9 @@ def cluster_nodes(facts: ClusterFacts) -> list[NodeFacts]:
 
 def has_unlisted_server(facts: ClusterFacts) -> bool:
     """Check whether a node can read a backup server whose listing it has left to a node that did not provide it."""
-    listings = [listing for node in facts.nodes if (value := node[RESTORE_POINTS].value) for listing in value.listings]
+    listings = [
+        listing for node in facts.nodes if (value := node[RESTORE_POINTS].or_none) for listing in value.listings
+    ]
     complete = {listing.storage for listing in listings if listing.backups is not None}
     return any(listing.is_delegated and listing.storage not in complete for listing in listings)
 

@@ -47,7 +47,7 @@ def guest_identity(kind: str, conf: GuestConf) -> tuple[str, ...]:
 def recorded_tests(facts: ClusterFacts) -> TrialRecords | None:
     """Return the records according to a quorate node, or else any node; None if no node could read them."""
     copies = (
-        seen.value for node in (*quorate_nodes(facts), *facts.responding_nodes) if (seen := node.get(RESTORE_TESTS))
+        seen.or_none for node in (*quorate_nodes(facts), *facts.responding_nodes) if (seen := node.get(RESTORE_TESTS))
     )
     return next((records for records in copies if records is not None), None)
 
@@ -71,7 +71,7 @@ def leftover_test_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each node whose cleanup timer has failed to remove a test guest, or is not running."""
     for node in facts.responding_nodes:
         seen = node.get(ACTIVE_RESTORE_TEST)
-        if seen and (test := seen.value) and (test.problem or not test.timer_active):
+        if seen and (test := seen.or_none) and (test.problem or not test.timer_active):
             reason = test.problem or "its cleanup timer is not running"
             message = f"test guest {test.test_id} on {node.name} has not been cleaned up: {reason}"
             yield TEST_GUEST_NOT_REMOVED.finding(node.name, message)

@@ -107,13 +107,13 @@ class InstancePair:
 
 
 def _has_history_since(facts: ClusterFacts, time: int) -> bool:
-    histories = (seen.value if (seen := node.get(TASK_HISTORY)) else None for node in facts.nodes)
+    histories = (seen.or_none if (seen := node.get(TASK_HISTORY)) else None for node in facts.nodes)
     return all(history is not None and history.complete_since <= time for history in histories)
 
 
 def _was_down(facts: ClusterFacts, *, after: int) -> bool:
     """Check whether a cluster still awaits its start after a shutdown, or all its nodes have booted *after* a time."""
-    machines = [node.machine.value for node in facts.responding_nodes]
+    machines = [node.machine.or_none for node in facts.responding_nodes]
     has_booted = all(machine is not None and machine.clock - machine.uptime > after for machine in machines)
     return is_start_pending(facts) or (bool(after) and has_booted)
 
@@ -182,7 +182,7 @@ def _why_unread(facts: ClusterFacts, name: str) -> str:
         return "its login would prompt"
     if unread := [node.name for node in site.nodes if not node.responded]:
         return f"{listed(unread)} could not be read"
-    if other_site.takeover_records(site) is None:
+    if not other_site.takeover_records(site).is_read:
         return "its takeover records could not be read"
     return other_site.site_problem(facts, name)
 

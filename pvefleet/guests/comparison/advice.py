@@ -40,7 +40,7 @@ def fix_for(facts: ClusterFacts, comparison: Comparison, vmid: int) -> Fix:
         return (pvefleet_step(text, f"{PROGRAM} node.restore {guest.node if guest else found[0].node}"),)
     seen = (comparison.archives or {}).get(point.volid) if point else None
     fix: Fix = ()
-    if point and seen and seen.value:
+    if point and seen and seen.or_none:
         if guest:
             fix = _attach_disks(facts, comparison, guest, point, seen.value)
         else:

@@ -82,7 +82,7 @@ def _by_vmid(discrepancies: list[Discrepancy]) -> Mapping[int, tuple[Discrepancy
 def _compare_data(facts: ClusterFacts, listing: VolumeListing) -> Iterator[Discrepancy]:
     if not guest_inventory(facts).known:
         return
-    guests, held = guests_by_vmid(facts), held_guests(facts) or {}
+    guests, held = guests_by_vmid(facts), held_guests(facts).or_else({})
     for vmid in {*listing.by_vmid, *listed_backups(facts).by_vmid}:
         guest, volumes = guests.get(vmid), listing.by_vmid.get(vmid, ())
         if vmid in held and not (held[vmid].released or held[vmid].site or awaits_verification(facts, vmid)):
@@ -99,7 +99,7 @@ def _compare_archives(facts: ClusterFacts, archives: Archives) -> Iterator[Discr
         guest, seen = guests_by_vmid(facts).get(point.vmid), archives.get(point.volid)
         if guest is None or guest.conf is None:
             continue
-        if seen and seen.value:
+        if seen and seen.or_none:
             yield from disks.newer_config(facts, guest, guest.conf, point, seen.value)
         else:
             cause = f": {seen.problem.message}" if seen and seen.problem else ""
@@ -110,7 +110,7 @@ def _compare_archives(facts: ClusterFacts, archives: Archives) -> Iterator[Discr
 def _instances(facts: ClusterFacts) -> Mapping[int, tuple[Instance, ...]]:
     outside, found = hosts_outside_cluster(facts), dict[int, tuple[Instance, ...]]()
     for node in facts.responding_nodes:
-        processes = node.guest_processes and node.guest_processes.value
+        processes = node[GUESTS].processes.or_none
         for vmid in processes.with_process if processes else ():
             found[vmid] = (*found.get(vmid, ()), Instance(vmid, node.name, node.name in outside))
     return found
@@ -138,7 +138,7 @@ def _unread_nodes(facts: ClusterFacts) -> Iterator[Doubt]:
                 yield Doubt(node.name, f"{node.name} is unreachable", node.name)
         elif node.name in outside and node.name in peers:
             yield Doubt(node.name, f"{node.name} {STANDING_DESCRIPTIONS[outside[node.name]]}", node.name)
-        elif node.guest_processes and node.guest_processes.value is None:
+        elif node.has(GUESTS) and not node[GUESTS].processes.is_read:
             yield Doubt(node.name, f"the running guests on {node.name} could not be read", node.name)
 
 

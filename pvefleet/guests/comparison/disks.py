@@ -22,7 +22,7 @@ from pvefleet.guests.volume_users import users_of
 
 def storages_of(facts: ClusterFacts) -> Mapping[str, Storage]:
     """Return the storages by ID; none if storage.cfg was not read."""
-    return replication_view(facts).storages or {}
+    return replication_view(facts).storages.or_else({})
 
 
 @cached_per_facts

@@ -17,19 +17,19 @@ _RECENT_SECONDS = 30 * 86400
 @cached_per_facts
 def last_rebuild(facts: ClusterFacts) -> Rebuild | None:
     """Return when /etc/pve was last rebuilt from a backup; None if it never was, or if no node has read that."""
-    copies = (seen.value for node in cluster_nodes(facts) if (seen := node.get(REBUILD)))
+    copies = (seen.or_none for node in cluster_nodes(facts) if (seen := node.get(REBUILD)))
     return next(filter(None, copies), None)
 
 
 def awaits_verification(facts: ClusterFacts, vmid: int) -> bool:
     """Return whether the guest is held until its disks are verified."""
-    held = (held_guests(facts) or {}).get(vmid)
+    held = held_guests(facts).or_else({}).get(vmid)
     return held is not None and held.by == HOLDER and not (held.released or held.site)
 
 
 def is_from_rebuild(facts: ClusterFacts, vmid: int) -> bool:
     """Return whether the guest has been held since its configuration came from a backup of all /etc/pve."""
-    rebuild, held = last_rebuild(facts), held_guests(facts) or {}
+    rebuild, held = last_rebuild(facts), held_guests(facts).or_else({})
     if rebuild is None or not awaits_verification(facts, vmid):
         return False
     return not rebuild.time or held[vmid].since <= rebuild.time
@@ -46,12 +46,12 @@ def recent_rebuild(facts: ClusterFacts) -> Rebuild | None:
 
 def holds_rebuilt_guests(facts: ClusterFacts) -> bool:
     """Return whether any guest has been held since the last rebuild."""
-    return any(is_from_rebuild(facts, vmid) for vmid in held_guests(facts) or ())
+    return any(is_from_rebuild(facts, vmid) for vmid in held_guests(facts).or_else(()))
 
 
 def is_recent(facts: ClusterFacts, time: int) -> bool:
     """Return whether *time* is less than 30 days ago by the nodes' clocks."""
-    clocks = [node.machine.value.clock for node in facts.responding_nodes if node.machine.value]
+    clocks = [node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none]
     return min(clocks, default=time) - time < _RECENT_SECONDS
 
 

@@ -25,7 +25,7 @@ _GIVE_UP = pvefleet_step(
 
 def owed_without_config(facts: ClusterFacts) -> Mapping[int, OwedStart]:
     """Return the recorded VMIDs that are known to have no configuration yet."""
-    recorded = (owed.recorded_starts(facts) or {}).values()
+    recorded = owed.recorded_starts(facts).or_else({}).values()
     entries = [entry for entry in recorded if entry.event == owed.WITHOUT_CONFIG]
     if not entries or not guest_inventory(facts).known:
         return {}
@@ -38,7 +38,7 @@ def recorded_data_findings(facts: ClusterFacts) -> Iterator[Finding]:
         return
     for vmid, entry in sorted(owed_without_config(facts).items()):
         # An unfinished guest.restore reports the VMID too.
-        if is_recent(facts, entry.since) and vmid not in (owed.held_guests(facts) or ()):
+        if is_recent(facts, entry.since) and vmid not in owed.held_guests(facts).or_else(()):
             yield DATA_WITHOUT_CONFIG.finding(
                 str(vmid),
                 f"guest {vmid} has no configuration, although {entry.by} has found its volumes or backups",

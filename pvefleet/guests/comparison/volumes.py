@@ -63,7 +63,7 @@ def referenced_keys(conf: GuestConf, storages: Mapping[str, Storage]) -> set[Vol
 @cached_per_facts
 def list_volumes(facts: ClusterFacts) -> VolumeListing:
     """Return the disks on the responding members. *facts* must hold GUEST_VOLUMES and REPLICATION_CONFIG."""
-    storages = replication_view(facts).storages
+    storages = replication_view(facts).storages.or_none
     if storages is None:
         return VolumeListing({}, (Doubt("storage.cfg", "storage.cfg could not be read"),))
     found: dict[tuple[str, VolumeKey], GuestVolume] = {}
@@ -127,7 +127,7 @@ def _zfs_volumes(node: NodeFacts, storages: Mapping[str, Storage]) -> Iterator[_
 
 
 def _other_volumes(node: NodeFacts, storages: Mapping[str, Storage]) -> Iterator[_Item]:
-    listings = node[GUEST_VOLUMES].storages.value
+    listings = node[GUEST_VOLUMES].storages.or_none
     if listings is None:
         yield Doubt(node.name, f"the storages of {node.name} could not be listed", node.name)
     for listing in listings or ():

@@ -11,7 +11,9 @@ from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import is_onboot
+from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.findings.guests import (
     LOCK_MAY_BE_IN_USE,
     SNAPSHOT_INCOMPLETE,
@@ -50,7 +52,7 @@ def _lock_finding(facts: ClusterFacts, guest: Guest) -> Finding:
     advice = unlock_advice(facts, guest)
     if not needs_rollback(guest):
         fix = advice.fix(_UNLOCK) + _then_start(facts, guest)
-    elif advice.condition or any(node.held_run and node.held_run.value for node in facts.responding_nodes):
+    elif advice.condition or any(node[RUNS].or_none for node in facts.responding_nodes):
         fix = (_MUST_ROLL_BACK, *advice.fix(_UNLOCK_AND_ROLL_BACK))
     else:
         fix = (_MUST_ROLL_BACK, _repeat_rollback(facts, guest))
@@ -96,14 +98,14 @@ def _why_stale(guest: Guest) -> str:
 
 
 def _starts_at_boot(facts: ClusterFacts, guest: Guest) -> bool:
-    is_exempt = guest.ha_managed is not False or guest.vmid in (held_guests(facts) or ())
+    is_exempt = guest.ha_managed is not False or guest.vmid in held_guests(facts).or_else(())
     return guest.conf is not None and is_onboot(dict(guest.conf.options)) and not is_exempt
 
 
 def _then_start(facts: ClusterFacts, guest: Guest) -> Fix:
     """Return the end of the fix for a locked onboot guest that is stopped, unless its disks may be unusable."""
     node = facts.responding_node(guest.node)
-    processes = node.guest_processes.value if node and node.guest_processes else None
+    processes = node[GUESTS].processes.or_none if node else None
     if node is None or (processes and guest.vmid in processes.running) or not _starts_at_boot(facts, guest):
         return ()
     if guest.lock in ("", HIBERNATED, *UNFINISHED) or needs_rollback(guest):

@@ -114,7 +114,7 @@ def can_migrate(
     migrating, target = migrating_guest(facts, guest, node, live=live and running), target_node(facts, node)
     if storage_map.pairs:
         migrating = replace(migrating, storage_map=storage_map)
-        wanted = storage_map.remaining_needs(wanted, migrating.conf, replication.storages or {})
+        wanted = storage_map.remaining_needs(wanted, migrating.conf, replication.storages.or_else({}))
     reasons: list[Obstacle | Doubt] = [*_identity_reasons(facts, migrating, guest.node, node, running=running)]
     reasons += _transfer_reasons(facts, guest, migrating, node)
     if guest.type == "qemu":
@@ -147,7 +147,7 @@ def migrating_guest(facts: ClusterFacts, guest: Guest, node: str, *, live: bool)
 
 def needs_of(facts: ClusterFacts, guest: Guest) -> Needs | Doubt:
     """Return what the guest needs, or the source without which that is unknown."""
-    storages = replication_view(facts).storages
+    storages = replication_view(facts).storages.or_none
     if guest.conf is None:
         problem = f" ({guest.problem})" if guest.problem else ""
         return Doubt(guest.node, f"the configuration of guest {guest.vmid}{problem}", essential=True)

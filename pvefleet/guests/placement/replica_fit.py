@@ -129,7 +129,7 @@ def deletion_notes(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
 def _datasets(facts: ClusterFacts, copy: JobPlace) -> Collection[str]:
     view = replication_view(facts)
     conf = view.configs.get(copy.guest)
-    return replicated_datasets(copy.guest, conf, view.storages).values() if conf and view.storages else ()
+    return replicated_datasets(copy.guest, conf, view.storages.value).values() if conf and view.storages.or_none else ()
 
 
 def _unavailable(facts: ClusterFacts, copy: JobPlace) -> UnavailablePool | None:
@@ -202,8 +202,8 @@ def jobs_with_existing_replica(facts: ClusterFacts, wanted: Iterable[JobPlace]) 
     found = set()
     for copy in wanted:
         conf, target_pool = seen.configs.get(copy.guest), pools_by_node(facts).get(copy.target)
-        if conf is not None and seen.storages is not None and target_pool is not None:
-            volumes = replicated_datasets(copy.guest, conf, seen.storages)
+        if conf is not None and seen.storages.is_read and target_pool is not None:
+            volumes = replicated_datasets(copy.guest, conf, seen.storages.value)
             if not target_pool.datasets.keys().isdisjoint(volumes.values()):
                 found.add(copy.job)
     return frozenset(found)
@@ -226,7 +226,7 @@ class _ReplicaChecker:
 
     def check(self, copy: JobPlace) -> Iterator[Finding]:
         """Yield what blocks one replica, apart from a lack of space."""
-        conf, storages = self._view.configs.get(copy.guest), self._view.storages
+        conf, storages = self._view.configs.get(copy.guest), self._view.storages.or_none
         if conf is None or storages is None:
             unread = "storage.cfg" if storages is None else f"the configuration of guest {copy.guest}"
             yield _unknown(copy, f"{unread} could not be read")

@@ -91,9 +91,9 @@ def _target_pools(facts: ClusterFacts, places: Iterable[JobPlace]) -> list[_Targ
     volumes: dict[tuple[str, Dataset], list[_NewVolume]] = defaultdict(list)
     for place in places:
         conf, source, target = view.configs.get(place.guest), pools.get(place.owner), pools.get(place.target)
-        if conf is None or view.storages is None or source is None or target is None:
+        if conf is None or not view.storages.is_read or source is None or target is None:
             continue
-        for name in replicated_datasets(place.guest, conf, view.storages).values():
+        for name in replicated_datasets(place.guest, conf, view.storages.value).values():
             parent = target.datasets.get(name.rpartition("/")[0])
             if parent is None or name in target.datasets or name not in source.datasets:
                 continue

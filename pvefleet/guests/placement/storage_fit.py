@@ -51,6 +51,6 @@ class NodeStorages:
 @cached_per_facts
 def node_storages(facts: ClusterFacts, node: str) -> NodeStorages | None:
     """Return the storages of *node*, or None if storage.cfg was not read. *facts* need REPLICATION_CONFIG."""
-    defined = replication_view(facts).storages
+    defined = replication_view(facts).storages.or_none
     pve_name = next((member.pve_name for member in facts.nodes if member.name == node), node)
     return None if defined is None else NodeStorages(defined, node, pve_name)

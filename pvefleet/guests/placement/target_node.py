@@ -13,7 +13,7 @@ from pvefleet.cluster.replicas.target_only import Pool, pool_of
 from pvefleet.cluster.runs.storage import write_problem
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import LocalFiles, Qemu
-from pvefleet.facts.guests.room import DeviceMapping, HostResources
+from pvefleet.facts.guests.room import ROOM, DeviceMapping, HostResources
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Fit, Need, Obstacle
@@ -174,7 +174,7 @@ def target_node(facts: ClusterFacts, name: str) -> TargetNode:
 @cached_per_facts
 def _read(facts: ClusterFacts, name: str) -> TargetNode:
     node = _as_configured(facts, name) if facts.is_config_only else _as_polled(facts, name)
-    storages = replication_view(facts).storages or {}
+    storages = replication_view(facts).storages.or_else({})
     node.stopped_storages = stopped_storages(facts, name)
     node.unknown_sharing = frozenset(storage.id for storage in storages.values() if is_sharing_unknown(storage))
     return node
@@ -182,19 +182,19 @@ def _read(facts: ClusterFacts, name: str) -> TargetNode:
 
 def _as_polled(facts: ClusterFacts, name: str) -> TargetNode:
     node = facts.responding_node(name)
-    if node is None or node.room is None:
+    if node is None or not node.has(ROOM):
         return TargetNode(name, pool_of(facts, name), None, None)
-    room = node.room
-    storages, mappings = room.storages.value, room.mappings.value
+    room = node[ROOM]
+    storages, mappings = room.storages.or_none, room.mappings.or_none
     return TargetNode(
         name=name,
         pool=pool_of(facts, name),
-        machinery=room.machinery.value,
+        machinery=room.machinery.or_none,
         storages=None if storages is None else frozenset(row.name for row in storages if row.status == "active"),
         mapped=_mapped_on(node.pve_name, mappings),
-        qemu=room.qemu.value,
-        files=room.files.value,
-        host_paths=room.host_paths.value,
+        qemu=room.qemu.or_none,
+        files=room.files.or_none,
+        host_paths=room.host_paths.or_none,
         storage_problem=write_problem(facts, name),
     )
 
@@ -202,10 +202,10 @@ def _as_polled(facts: ClusterFacts, name: str) -> TargetNode:
 def _as_configured(facts: ClusterFacts, name: str) -> TargetNode:
     """Return the node with the storages, mappings and jobs that /etc/pve gives it. Its hardware remains a doubt."""
     view = replication_view(facts)
-    defined, room = view.storages, facts.nodes[0].room
+    defined, room = view.storages.or_none, facts.nodes[0].get(ROOM)
     allowed = (storage for storage in (defined or {}).values() if not storage.nodes or name in storage.nodes)
     enabled = frozenset(storage.id for storage in allowed if not storage.disabled)
-    mapped = _mapped_on(name, room.mappings.value if room else None)
+    mapped = _mapped_on(name, room.mappings.or_none if room else None)
     replicas = frozenset(job.guest for job in view.jobs if not job.remove_job and effective_target(view, job) == name)
     storages = None if defined is None else enabled
     return TargetNode(name, None, None, storages, mapped, replicas=replicas, is_config_only=True)

@@ -94,14 +94,14 @@ def _pair_findings(facts: ClusterFacts, source: str, target: str, purpose: str) 
 
 
 def _why_untested(source: NodeFacts, logins: Sequence[NodeLogin]) -> str:
-    if not logins and (seen := source.get(NODE_LOGINS)) and seen.value is not None:
+    if not logins and (seen := source.get(NODE_LOGINS)) and seen.is_read:
         return "/etc/pve/.members has no online address for that node"
     return "the login timed out" if any(login.timed_out for login in logins) else ""
 
 
 def _networks(node: NodeFacts | None) -> TransferNetworks | None:
     seen = node.get(TRANSFER_NETWORKS) if node else None
-    return seen.value if seen else None
+    return seen.or_none if seen else None
 
 
 def _logins(facts: ClusterFacts, source: str, target: str, purpose: str) -> Iterator[NodeLogin]:
@@ -109,7 +109,7 @@ def _logins(facts: ClusterFacts, source: str, target: str, purpose: str) -> Iter
     seen, networks = here.get(NODE_LOGINS) if here else None, _networks(here)
     used = ("", networks.network_for(purpose) if networks else "")
     names = [node.pve_name for node in facts.nodes if node.name == target]
-    return (login for login in (seen and seen.value) or () if login.node in names and login.network in used)
+    return (login for login in (seen and seen.or_none) or () if login.node in names and login.network in used)
 
 
 def _login_failure(source: str, node: NodeFacts, login: NodeLogin) -> tuple[str, Fix]:

@@ -65,7 +65,7 @@ def volume_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:
 
 def misplaced_disks(facts: ClusterFacts, guest: Guest) -> Obstacle | None:
     """Return an obstacle if the node of a stopped guest has none of its local disks, and another node has them all."""
-    storages = replication_view(facts).storages or {}
+    storages = replication_view(facts).storages.or_else({})
     if guest.state is not GuestState.STOPPED:
         return None
     disks = [
@@ -86,7 +86,7 @@ def leftover_snapshots(facts: ClusterFacts, guest: Guest, name: str, disks: Mapp
 
     ZFS disks need ZFS, LVM-thin needs LOCAL_VOLUMES, and the other storages need VOLUMES.
     """
-    storages, pool = replication_view(facts).storages or {}, pool_of(facts, guest.node)
+    storages, pool = replication_view(facts).storages.or_else({}), pool_of(facts, guest.node)
     for key, volume in disks.items() if name not in expected_snapshots(guest) else ():
         storage, _, disk = volume.partition(":")
         backend = backend_of(storages[storage]) if storage in storages else None
@@ -115,7 +115,7 @@ def cloud_init_images(facts: ClusterFacts, guest: Guest, node: str, storage_map:
 
     An image on ZFS is given as its dataset, and any other image as its volume ID.
     """
-    storages, pool, found = replication_view(facts).storages or {}, pool_of(facts, node), []
+    storages, pool, found = replication_view(facts).storages.or_else({}), pool_of(facts, node), []
     for key, value in guest.conf.options if guest.conf else ():
         if f"vm-{guest.vmid}-cloudinit" not in value or not is_volume(key):
             continue
@@ -167,12 +167,12 @@ def volumes_are_absent(facts: ClusterFacts, *, node: str, volumes: Iterable[str]
 def missing_base_volumes(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:
     """Yield the linked clones that a job cannot send: ``zfs recv`` needs their base volume on the target."""
     view, source, target = replication_view(facts), pool_of(facts, place.owner), pool_of(facts, place.target)
-    if not (source and target and view.storages and (conf := view.configs.get(place.guest))):
+    if not (source and target and view.storages.or_none and (conf := view.configs.get(place.guest))):
         return
-    for volume, dataset in replicated_datasets(place.guest, conf, view.storages).items():
+    for volume, dataset in replicated_datasets(place.guest, conf, view.storages.value).items():
         if not (match := _BASE.match(volume)) or dataset in target.datasets or target.unavailable((dataset,)):
             continue
-        base, template = dataset_of(match[1], view.storages), int(match[2])
+        base, template = dataset_of(match[1], view.storages.value), int(match[2])
         # A promoted clone has taken over the snapshot of its base.
         if base not in target.datasets and any(found.name == "__base__" for found in source.snapshots.get(base, ())):
             job = next((job.id for job in view.jobs if (job.guest, job.target) == (template, place.target)), "")
@@ -186,7 +186,7 @@ def unlisted_storage_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> I
     used = {(guest.node, volume.partition(":")[0]) for guest in guests for volume in attached_disks(guest).values()}
     for node in facts.responding_nodes:
         if (seen := node.get(LOCAL_VOLUMES)) and any(name == node.name for name, _ in used):
-            listings = (listing for name, listing in (seen.value or {}).items() if (node.name, name) in used)
+            listings = (listing for name, listing in seen.or_else({}).items() if (node.name, name) in used)
             yield from doubt_notes(node, (seen, *listings))
 
 
@@ -198,8 +198,8 @@ def has_volume(facts: ClusterFacts, name: str, volume: str) -> bool | None:
     if storages and defined and defined.nodes and storages.pve_name not in defined.nodes:
         return False
     seen = node.get(LOCAL_VOLUMES) if node else None
-    listing = seen.value.get(storage) if seen and seen.value else None
-    return None if listing is None or listing.value is None else path.rpartition("/")[2] in listing.value
+    listing = seen.value.get(storage) if seen and seen.or_none else None
+    return None if listing is None or not listing.is_read else path.rpartition("/")[2] in listing.value
 
 
 def _members(facts: ClusterFacts) -> list[str]:

@@ -43,18 +43,18 @@ def coverage_findings(
         allowed_nodes: the nodes to which HA restricts each resource, by service ID.
         subject: the subject of a finding about several guests, which is the cluster's name.
     """
-    if view.storages is None or view.file is None:
+    if not view.storages.is_read or view.file is None:
         return
     jobs = _jobs_by_guest(view)
-    volumes = {vmid: replicated_volumes(vmid, conf, view.storages) for vmid, conf in view.configs.items()}
+    volumes = {vmid: replicated_volumes(vmid, conf, view.storages.value) for vmid, conf in view.configs.items()}
     for vmid in jobs:
         yield from volume_findings(view, vmid, [job.id for job in jobs[vmid]], volumes.get(vmid, ()))
     if jobs:
         yield from _unreplicated_findings(view, frozenset(jobs), volumes, subject)
-    in_ha = [resource.vmid for resource in (ha.resources or {}).values()] if ha else []
+    in_ha = [resource.vmid for resource in ha.resources.or_else({}).values()] if ha else []
     yield from unknown_sharing_findings(view, (*jobs, *in_ha), SHARING_NOT_CHECKED)
     if ha is not None:
-        yield from ha_replica_findings(view, (ha.resources or {}).values(), allowed_nodes)
+        yield from ha_replica_findings(view, ha.resources.or_else({}).values(), allowed_nodes)
 
 
 def _jobs_by_guest(view: ReplicationView) -> Mapping[int, list[ReplicationJob]]:
@@ -103,7 +103,7 @@ def _move_command(view: ReplicationView, vmid: int, volume: Volume) -> tuple[str
     """Return the command that moves a volume to ZFS; empty if it cannot be moved or no ZFS storage is known."""
     pools = (
         storage.id
-        for storage in (view.storages or {}).values()
+        for storage in view.storages.or_else({}).values()
         if is_local_zfs(storage) and not storage.disabled and (not storage.nodes or view.node_of(vmid) in storage.nodes)
     )
     pool, in_use = next(pools, ""), volume.key.isalnum() and not volume.key.startswith("unused")
@@ -120,7 +120,7 @@ def steps_before_move(view: ReplicationView, vmid: int, volume: Volume) -> Fix:
     snapshots = [
         snapshot.name
         for snapshot in (conf.snapshots if conf else ())
-        if any(disk.name == volume.name for disk in local_disks(snapshot, view.storages or {}))
+        if any(disk.name == volume.name for disk in local_disks(snapshot, view.storages.or_else({})))
     ]
     if snapshots:
         text = f"delete the snapshots of guest {vmid} that contain it: {', '.join(snapshots)}"
@@ -132,7 +132,7 @@ def steps_before_move(view: ReplicationView, vmid: int, volume: Volume) -> Fix:
 
 
 def _is_container(view: ReplicationView, vmid: int) -> bool:
-    return (view.guests or {}).get(vmid, ("", ""))[1] == "lxc"
+    return view.guests.or_else({}).get(vmid, ("", ""))[1] == "lxc"
 
 
 def _unreplicated_findings(
@@ -143,12 +143,17 @@ def _unreplicated_findings(
     for vmid in sorted(volumes):
         template = (view.configs[vmid].get("template") or "0") not in FALSE_VALUES
         copied = any(volume.replicable and not volume.excluded for volume in volumes[vmid])
-        if copied and vmid not in replicated and not template and (view.guests is None or vmid in view.guests):
+        if (
+            copied
+            and vmid not in replicated
+            and not template
+            and (not view.guests.is_read or vmid in view.guests.value)
+        ):
             unreplicated.append(vmid)
     if unreplicated:
         message = f"no replication job for {count(len(unreplicated), 'guest')} on local ZFS"
         evidence = [
-            f"{vmid} {view.names.get(vmid, '')}".rstrip() + (f" on {view.node_of(vmid)}" if view.guests else "")
+            f"{vmid} {view.names.get(vmid, '')}".rstrip() + (f" on {view.node_of(vmid)}" if view.guests.or_none else "")
             for vmid in unreplicated
         ]
         guest, target = next(
@@ -173,7 +178,7 @@ def replica_target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]
 
     Nodes that are already replication targets are preferred.
     """
-    storages = [(view.storages or {})[volume.name.partition(":")[0]] for volume in volumes if volume.replicable]
+    storages = [view.storages.or_else({})[volume.name.partition(":")[0]] for volume in volumes if volume.replicable]
     pools = {(storage.get("pool") or "").partition("/")[0] for storage in storages}
     with_pools = [owner.name for owner in view.owners.values() if pools <= (owner.disks or frozenset())]
     nodes = [
@@ -194,9 +199,9 @@ def ha_replica_findings(
     for resource in resources:
         sid, vmid, conf = resource.sid, resource.vmid, view.configs.get(resource.vmid)
         owner, allowed = view.node_of(vmid), allowed_nodes.get(sid, view.nodes)
-        if resource.state in ("ignored", "disabled") or vmid not in jobs or conf is None or view.storages is None:
+        if resource.state in ("ignored", "disabled") or vmid not in jobs or conf is None or not view.storages.is_read:
             continue
-        if not owner or allowed is None or not replicated_volumes(vmid, conf, view.storages):
+        if not owner or allowed is None or not replicated_volumes(vmid, conf, view.storages.value):
             continue
         # Until the scheduler reverses a job after a recovery, its replica is on the node that it names as the source.
         copies = {job.source if job.source and job.target == owner else job.target for job in jobs[vmid]}

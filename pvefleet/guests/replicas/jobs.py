@@ -16,6 +16,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.replication import REPLICATION
 
 _NOT_READ = "replication.cfg could not be read on any quorate node"
 
@@ -63,7 +64,7 @@ def require_quorate_view(facts: ClusterFacts) -> ReplicationView:
 
 def _why_not_read(facts: ClusterFacts) -> str:
     for node in sorted(facts.responding_nodes, key=lambda node: not node.is_known_quorate):
-        of_file = node.replication.jobs.problem if node.replication else None
+        of_file = node[REPLICATION].jobs.problem if node.has(REPLICATION) else None
         if problem := node.quorum.problem or node.pmxcfs.problem or of_file:
             return f"on {node.name}, {problem.message}"
     return "no reachable node has quorum"
@@ -80,13 +81,13 @@ def require_job(view: ReplicationView, job: str) -> ReplicationJob:
 
 def owner_of(view: ReplicationView, guest: int) -> str:
     """Return the guest's node, which runs its jobs. Raise an error if the guest is unknown or no list was read."""
-    if view.guests is None:
+    if not view.guests.is_read:
         raise Refused("the guest list could not be read on any node")
-    if guest not in view.guests:
+    if guest not in view.guests.value:
         raise UsageError(
             f"guest {guest} does not exist", hint=pvefleet_step("list the guests", f"{PROGRAM} guest.list")
         )
-    return view.guests[guest][0]
+    return view.guests.value[guest][0]
 
 
 def next_job_id(taken: Collection[str], guest: int) -> str:

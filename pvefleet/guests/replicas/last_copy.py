@@ -84,7 +84,7 @@ def replicas_of_jobs(view: ReplicationView, jobs: Collection[str]) -> tuple[tupl
 def replicas_on_nodes(facts: ClusterFacts, nodes: Collection[str]) -> tuple[tuple[int, str], ...]:
     """Return the replicas, as VMID and node, that *nodes* may hold for the guests of other nodes."""
     state = _replica_state(facts)
-    guests = (vmid for vmid, (owner, _) in (state.view.guests or {}).items() if owner not in nodes)
+    guests = (vmid for vmid, (owner, _) in state.view.guests.or_else({}).items() if owner not in nodes)
     return tuple(
         (vmid, node) for vmid in guests for node in nodes if node in state.pools or (vmid, node) in state.targets
     )
@@ -147,14 +147,14 @@ class _ReplicaState:
 
     def disks(self, vmid: int) -> frozenset[str] | None:
         """Return the guest's disks, or None if its configuration or storage.cfg was not read."""
-        conf, storages = self.view.configs.get(vmid), self.view.storages
+        conf, storages = self.view.configs.get(vmid), self.view.storages.or_none
         return disks_of(vmid, conf, storages) if conf is not None and storages is not None else None
 
     def loss(
         self, vmid: int, node: str, losing_nodes: Collection[str], hidden: UnavailablePool | None, *, overwritten: bool
     ) -> Finding | None:
         """Return why *node* must keep its volumes of a guest if all nodes in *losing_nodes* lose theirs, or None."""
-        if self.view.guests is None:
+        if not self.view.guests.is_read:
             message = (
                 f"cannot check whether {node} has the last copy of the data of guest {vmid}: the guest list could not "
                 "be read"

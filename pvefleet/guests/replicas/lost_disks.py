@@ -71,7 +71,7 @@ class WithoutDisks:
 
 def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
     """Return the guests whose data exists only on other nodes, by VMID. *view* needs REPLICATION and GUEST_CONFIGS."""
-    if view.storages is None or view.guests is None:
+    if not view.storages.is_read or not view.guests.is_read:
         return {}
     found = {}
     for vmid, conf in view.configs.items():
@@ -79,7 +79,7 @@ def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
         owner = view.owners.get(node)
         if owner is None or owner.disks is None or conf.get("lock") in _TRANSITIONAL_LOCKS:
             continue
-        disks = disks_of(vmid, conf, view.storages)
+        disks = disks_of(vmid, conf, view.storages.value)
         missing = disks - owner.disks
         if missing and (copies := tuple(_remaining_replicas(view, node, disks, missing))):
             pools = {name.partition("/")[0] for name in missing}

@@ -50,7 +50,7 @@ def zfs_datasets(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage
 
 def datasets_without_snapshot(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
     """Return the guest's existing datasets that lack *snapshot*. *facts* must hold ZFS and REPLICATION."""
-    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages
+    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages.or_none
     if pool is None or storages is None:
         return ()
     names = _names(facts)[guest.node]
@@ -67,7 +67,7 @@ def snapshots_on_all_disks(facts: ClusterFacts, guest: Guest, snapshots: Iterabl
     These snapshots are complete. A guest's snapshots mostly refer to the same few disks, so this costs little more than
     checking one snapshot.
     """
-    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages
+    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages.or_none
     if pool is None or storages is None:
         return frozenset()
     options = frozenset[tuple[str, str]]().union(*(snapshot.options for snapshot in snapshots))
@@ -114,9 +114,9 @@ def _on_every_disk(facts: ClusterFacts, place: JobPlace, prefix: str) -> Verdict
     """Check that every disk that the job replicates has a snapshot whose name starts with *prefix*."""
     pool, seen = pools_by_node(facts).get(place.owner), replication_view(facts)
     conf = seen.configs.get(place.guest)
-    if pool is None or seen.storages is None or conf is None:
+    if pool is None or not seen.storages.is_read or conf is None:
         return unmet(f"the disks of guest {place.guest} on {place.owner} could not be read")
-    for name in replicated_datasets(place.guest, conf, seen.storages).values():
+    for name in replicated_datasets(place.guest, conf, seen.storages.value).values():
         if not any(snapshot.name.startswith(prefix) for snapshot in pool.snapshots.get(name, ())):
             return unmet(f"job {place.job} has not replicated {name} yet")
     return MET

@@ -12,7 +12,7 @@ from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.replicas.target_only import Pool, pool_of, replicated_datasets
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import Needs
@@ -37,7 +37,7 @@ def estimate_copy(
     storage_map: StorageMap = SAME_STORAGES,
 ) -> CopyEstimate:
     """Estimate the guest's migration to *node*. With *presynced*, its replica is updated before the guest stops."""
-    storages, needs = replication_view(facts).storages, needs_of(facts, guest)
+    storages, needs = replication_view(facts).storages.or_none, needs_of(facts, guest)
     if storages is None or not isinstance(needs, Needs):
         return CopyEstimate(downtime=None, is_incomplete=True)
     migrating = migrating_guest(facts, guest, node, live=live and guest.state is GuestState.RUNNING)
@@ -78,9 +78,9 @@ def estimate_replication(facts: ClusterFacts, place: JobPlace, rate: float | Non
     """Estimate the next run of a job whose limit is *rate* MB/s. Replication ignores bwlimit."""
     view, source, target = replication_view(facts), pool_of(facts, place.owner), pool_of(facts, place.target)
     conf, limit = view.configs.get(place.guest), 1e6 * (rate or 0)
-    if conf is None or view.storages is None or source is None or target is None:
+    if conf is None or not view.storages.is_read or source is None or target is None:
         return CopyEstimate(is_incomplete=True)
-    names = replicated_datasets(place.guest, conf, view.storages).values()
+    names = replicated_datasets(place.guest, conf, view.storages.value).values()
     amounts = [_sent_amount(name, source, target) if name in source.datasets else None for name in names]
     total = sum(filter(None, amounts))
     return CopyEstimate(total, seconds=total / (limit or ASSUMED_RATE), limit=limit, is_incomplete=None in amounts)
@@ -101,7 +101,7 @@ def estimate_restore(facts: ClusterFacts, amount: int, storages: Iterable[str], 
 
     A file is compressed, so its estimate is a lower bound. Proxmox Backup Server has its own limits instead of bwlimit.
     """
-    datacenter, known = _datacenter_option(facts), replication_view(facts).storages or {}
+    datacenter, known = _datacenter_option(facts), replication_view(facts).storages.or_else({})
     limited = (known[name] for name in storages if is_file and name in known)
     limit = _storage_limit(limited, _limit(datacenter, "restore"), "restore")
     seconds = amount / (limit or ASSUMED_RATE)
@@ -142,5 +142,5 @@ def _limit(option: str | None, operation: str = "migration") -> float | None:
 
 @cached_per_facts
 def _datacenter_option(facts: ClusterFacts) -> str | None:
-    options = (node_value(facts, node.name, BANDWIDTH_LIMITS) for node in facts.responding_nodes)
+    options = (node[BANDWIDTH_LIMITS].or_none for node in facts.responding_nodes)
     return next((option for option in options if option is not None), None)

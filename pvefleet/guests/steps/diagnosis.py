@@ -69,7 +69,7 @@ def evacuation_diagnosis(node: str) -> Diagnosis:
 
     def causes(facts: ClusterFacts) -> Fix:
         vmids = [guest.vmid for guest in guest_inventory(facts).guests if guest.node == node and guest.ha_managed]
-        targets = sorted((build_ha_model(facts).available_nodes or frozenset()) - {node})
+        targets = sorted(build_ha_model(facts).available_nodes.or_else(frozenset()) - {node})
         return next(filter(None, (migration_diagnosis(vmids, target).find(facts) for target in targets)), ())
 
     return Diagnosis(_TRANSFER_READS | {HA}, causes)

@@ -17,7 +17,8 @@ from pvefleet.cluster.running import has_process, is_running
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.guests.steps.guest_marks import marked_guest
 
 
@@ -46,7 +47,7 @@ def quorate_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
 def eligible_target_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes that can receive guests, HA or not: quorate, available to HA and not in maintenance."""
     ha = build_ha_model(facts)
-    usable = set(ha.available_nodes or ()) - set(ha.manager.maintenance_requested if ha.manager else ())
+    usable = set(ha.available_nodes.or_else(())) - set(ha.manager.maintenance_requested if ha.manager else ())
     return tuple(
         node.name
         for node in quorate_nodes(facts)
@@ -70,9 +71,7 @@ def all_members_responded(facts: ClusterFacts, *, except_nodes: Collection[str])
 
 def lacks_pmxcfs(node: NodeFacts) -> bool:
     """Return whether the node's pmxcfs is stopped or hung."""
-    return node.pmxcfs.kind is ProblemKind.TIMED_OUT or (
-        node.pmxcfs.value is not None and not node.pmxcfs.value.mounted
-    )
+    return node.pmxcfs.kind is ProblemKind.TIMED_OUT or (node.pmxcfs.is_read and not node.pmxcfs.value.mounted)
 
 
 @cached_per_facts
@@ -92,9 +91,9 @@ def why_owners_are_unconfirmed(facts: ClusterFacts) -> str:
 
 
 @cached_per_facts
-def guest_owners(facts: ClusterFacts) -> Mapping[int, str] | None:
-    """Return each guest's owner by its hosts.toml name; None unless all quorate nodes report the same owners."""
-    return _agreed_owners(facts, quorate_nodes(facts))
+def guest_owners(facts: ClusterFacts) -> Seen[Mapping[int, str]]:
+    """Return each guest's owner by its hosts.toml name; unread unless all quorate nodes report the same owners."""
+    return Seen.derived("a guest list on which all quorate nodes agree", _agreed_owners(facts, quorate_nodes(facts)))
 
 
 @cached_per_facts
@@ -105,11 +104,11 @@ def _confirmed_owners(facts: ClusterFacts) -> Mapping[int, str] | None:
 def _owners_for_change_on(facts: ClusterFacts, node: str) -> Mapping[int, str] | None:
     """Return the owners for a change on *node*. Other nodes may lack pmxcfs only if *node* itself confirms them."""
     is_source = any(source.name == node for source in ownership_sources(facts))
-    return _confirmed_owners(facts) if is_source else guest_owners(facts)
+    return _confirmed_owners(facts) if is_source else guest_owners(facts).or_none
 
 
 def _agreed_owners(facts: ClusterFacts, nodes: Sequence[NodeFacts]) -> Mapping[int, str] | None:
-    lists = [node.guests_owned.value for node in nodes]
+    lists = [node.guests_owned.or_none for node in nodes]
     # The version counter of a configuration is local to each node, so it is left out of the comparison.
     reported = [
         {guest.vmid: (guest.node, guest.type) for guest in owned.guests} for owned in lists if owned is not None
@@ -152,7 +151,7 @@ def nodes_running(nodes: Iterable[NodeFacts], vmid: int, kind: str = "") -> tupl
     return tuple(
         node.name
         for node in nodes
-        if node.guest_processes and (running := node.guest_processes.value) is not None
+        if (running := node[GUESTS].processes.or_none) is not None
         if any(vmid in running.of_type(guest_type) for guest_type in ((kind,) if kind else ("qemu", "lxc")))
     )
 
@@ -164,7 +163,7 @@ def runs_on_none_of(nodes: Sequence[NodeFacts], vmid: int, kind: str = "", *, ex
     """
     if others := [name for name in nodes_running(nodes, vmid, kind) if name != except_node]:
         return failed_permanently(f"guest {vmid} is running on {others[0]}")
-    unread = [node.name for node in nodes if not node.guest_processes or node.guest_processes.value is None]
+    unread = [node.name for node in nodes if not node[GUESTS].processes.is_read]
     return unmet(f"the running guests on {unread[0]} could not be read") if unread else MET
 
 
@@ -174,7 +173,7 @@ def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[TargetedGuest], p
     Hosts outside the cluster count, because a removed node may still run the guest. A step may wait for it to stop.
     A guest that the node *previous_owner* still owns is skipped: that node may run it, and no other node starts it.
     """
-    known = (guest_owners(facts) or {}) if previous_owner else {}
+    known = guest_owners(facts).or_else({}) if previous_owner else {}
     for guest in guests:
         if previous_owner and known.get(guest.vmid) == previous_owner:
             continue

@@ -40,9 +40,9 @@ class _Index:
 def _index(facts: ClusterFacts) -> _Index:
     marks_by_node = [(node.name, marks) for node in facts.responding_nodes if (marks := node.get(GUEST_MARKS))]
     return _Index(
-        {(name, guest.vmid): guest for name, marks in marks_by_node for guest in marks.guests.value or ()},
-        frozenset().union(*(marks.syncing.value or () for _, marks in marks_by_node)),
-        tuple(task for _, marks in marks_by_node for task in marks.tasks.value or ()),
+        {(name, guest.vmid): guest for name, marks in marks_by_node for guest in marks.guests.or_else(())},
+        frozenset().union(*(marks.syncing.or_else(()) for _, marks in marks_by_node)),
+        tuple(task for _, marks in marks_by_node for task in marks.tasks.or_else(())),
     )
 
 
@@ -54,7 +54,7 @@ def marked_guest(facts: ClusterFacts, *, node: str, vmid: int) -> MarkedGuest | 
 def _has_listed_guests(facts: ClusterFacts, node: str) -> bool:
     owner = facts.responding_node(node)
     marks = owner.get(GUEST_MARKS) if owner else None
-    return marks is not None and marks.guests.value is not None
+    return marks is not None and marks.guests.is_read
 
 
 def why_unread(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:

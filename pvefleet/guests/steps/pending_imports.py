@@ -36,8 +36,8 @@ Place = tuple[str, int]
 
 def import_processes(facts: ClusterFacts, node: str) -> tuple[PendingImport, ...] | None:
     """Return all import processes on *node*, or None if they are unknown. *facts* must hold GUESTS."""
-    seen = next((member.pending_imports for member in facts.responding_nodes if member.name == node), None)
-    return seen.value if seen else None
+    seen = next((member[GUESTS].imports for member in facts.responding_nodes if member.name == node), None)
+    return seen.or_none if seen else None
 
 
 def imports_into(facts: ClusterFacts, node: str, vmids: Collection[int]) -> tuple[PendingImport, ...] | None:
@@ -53,7 +53,7 @@ def _writes_to_storage(facts: ClusterFacts, process: PendingImport) -> bool:
     if process.role is Role.IMPORT:
         return True
     for node in facts.responding_nodes:
-        if node.replication and (storages := node.replication.storages.value) is not None:
+        if (storages := node[REPLICATION].storages.or_none) is not None:
             return any(storage.get("pool") == process.volume.rpartition("/")[0] for storage in storages)
     # Without storage.cfg, go by the form in which Proxmox VE passes the dataset.
     return f" -- {process.volume}" in process.command
@@ -78,7 +78,7 @@ def with_import_gate(step: ActionStep, *places: Place) -> ActionStep:
 
 def ha_start_places(facts: ClusterFacts, vmids: Iterable[int]) -> Iterator[Place]:
     """Yield where HA would start each guest: on its owner, or on any node if the owner has left the cluster."""
-    owners, quorate = gates.guest_owners(facts) or {}, [node.name for node in gates.quorate_nodes(facts)]
+    owners, quorate = gates.guest_owners(facts).or_else({}), [node.name for node in gates.quorate_nodes(facts)]
     members = {*quorate, *gates.unresponsive_members(facts)}
     for vmid in vmids:
         yield from ((node, vmid) for node in ([owners[vmid]] if owners.get(vmid) in members else quorate))
@@ -170,11 +170,12 @@ def endangered_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     Replication and migration within a cluster only import on other nodes.
     """
     for node in facts.responding_nodes:
-        if node.pending_imports is None:
+        imports = node[GUESTS].imports
+        if imports is None:
             continue
-        yield from unread_source_findings(node, (node.pending_imports,))
-        guests = node.guest_processes.value if node.guest_processes else None
-        for vmid in sorted({process.vmid for process in node.pending_imports.value or ()}):
+        yield from unread_source_findings(node, (imports,))
+        guests = node[GUESTS].processes.or_none
+        for vmid in sorted({process.vmid for process in imports.or_else(())}):
             processes = imports_into(facts, node.name, (vmid,))
             is_running = guests is not None and vmid in guests.with_process
             if processes and (is_running or _owns(node, vmid)) and not _adds_new_volumes(processes, is_running):
@@ -182,7 +183,7 @@ def endangered_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _owns(node: NodeFacts, vmid: int) -> bool:
-    owned = node.guests_owned.value
+    owned = node.guests_owned.or_none
     return owned is not None and any((guest.vmid, guest.node) == (vmid, node.pve_name) for guest in owned.guests)
 
 

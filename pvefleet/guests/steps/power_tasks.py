@@ -65,8 +65,8 @@ def power_tasks(facts: ClusterFacts, node: str, vmid: int) -> Sequence[PowerTask
 def _by_guest(facts: ClusterFacts) -> Mapping[tuple[str, str], Sequence[PowerTask]]:
     found: dict[tuple[str, str], list[PowerTask]] = {}
     for node in facts.responding_nodes:
-        running = node.guests.tasks.value if node.guests else None
-        listing = seen.value if (seen := node.get(GUEST_TASKS)) else None
+        running = node[GUEST_CONFIGS].tasks.or_none
+        listing = seen.or_none if (seen := node.get(GUEST_TASKS)) else None
         for upid in sorted((task.upid for task in running or ()), key=lambda upid: upid.starttime):
             if match := _TYPE.fullmatch(upid.type):
                 age = max(0.0, listing.clock - upid.starttime) if listing else None

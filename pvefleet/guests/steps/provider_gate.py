@@ -47,7 +47,7 @@ def providers_can_stop(
     facts: ClusterFacts, *, nodes: Collection[str], vmids: Collection[int], accepted: Collection[str]
 ) -> Verdict:
     """Check that no running guest loses its disks, and that quorum holds, if *nodes* and the guests *vmids* stop."""
-    if replication_view(facts).storages is None or not guest_inventory(facts).known:
+    if not replication_view(facts).storages.is_read or not guest_inventory(facts).known:
         return unmet("storage.cfg or the guest list could not be read, so it is unknown which guests lose their disks")
     guests = guests_by_vmid(facts)
     running = {vmid for vmid in vmids if vmid in guests and guests[vmid].state is not GuestState.STOPPED}

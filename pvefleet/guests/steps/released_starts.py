@@ -116,7 +116,7 @@ class ReleasedStarts:
                 lines.append(f"unknown which guests will start on {name}: the node was not read")
             elif _waiting_guests(node) is None:
                 lines.append(f"unknown which onboot guests will start on {name}: its tasks or guests could not be read")
-        if not self.prevents_ha and build_ha_model(facts).resources is None:
+        if not self.prevents_ha and not build_ha_model(facts).resources.is_read:
             lines.append("unknown which guests HA will start: the HA resources could not be read")
         yield from lines or ["no guest will start by itself when quorum is restored"]
 
@@ -130,10 +130,10 @@ class ReleasedStarts:
         members, node = membership(facts), facts.responding_node(name)
         if node is None:
             return not (members.main and members.main.quorate and name in gates.unresponsive_members(facts))
-        if self.repairs_pmxcfs and node.quorum.value and not node.quorum.value.quorate:
+        if self.repairs_pmxcfs and node.quorum.or_none and not node.quorum.value.quorate:
             return False
         # A pmxcfs that is too slow for this poll may be working.
-        if node.pmxcfs.value is None and node.is_known_quorate and not self.repairs_pmxcfs:
+        if not node.pmxcfs.is_read and node.is_known_quorate and not self.repairs_pmxcfs:
             return False
         return not is_pmxcfs_writable(facts, node=name).met
 
@@ -147,7 +147,7 @@ class ReleasedStarts:
             waiting = _waiting_guests(node)
             managed = set() if self.prevents_ha else _left_to_ha(ha, node)
             starts += [_Start(False, node.name, vmid) for vmid in waiting or () if vmid not in managed]
-            if waiting is None or (has_lrm and ha.resources is None):
+            if waiting is None or (has_lrm and not ha.resources.is_read):
                 assumed = set(self.assumed or ()) - managed - set(waiting or ())
                 starts += [_Start(waiting is not None, node.name, vmid, is_assumed=True) for vmid in assumed]
         stopped = (start for start in starts if not has_process(facts, start.owner, start.vmid))
@@ -159,22 +159,22 @@ class ReleasedStarts:
         if names and self.assumed is None:
             message = f"could not determine which onboot guests will start on {listed(names)}"
             yield REQUIRED_SOURCE_UNREAD.finding("machine_states", message)
-        if has_starts and (names := [node.name for node in nodes if node[GUESTS][1].value is None]):
+        if has_starts and (names := [node.name for node in nodes if not node[GUESTS].processes.is_read]):
             message = f"could not determine whether the guests that will start are running on {listed(names)}"
             yield REQUIRED_SOURCE_UNREAD.finding("guest_processes", message)
 
 
 def _waiting_guests(node: NodeFacts) -> Sequence[int] | None:
     """Return the guests for which the node's ``startall`` waits; None if they are unknown."""
-    states = node[MACHINE_STATES].value
+    states = node[MACHINE_STATES].or_none
     return None if states is None else states.waiting_guests
 
 
 def _left_to_ha(ha: HaModel, node: NodeFacts) -> set[int]:
     """Return the guests that ``startall`` skips, whether it reads the node's own HA resources or the cluster's."""
-    files = node[HA].files.value
-    cluster = tuple((ha.resources or {}).values())
-    own = cluster if files is None or files.resources.value is None else files.resources.value
+    files = node[HA].files.or_none
+    cluster = tuple(ha.resources.or_else({}).values())
+    own = cluster if files is None or not files.resources.is_read else files.resources.value
     return _managed(cluster) & _managed(own)
 
 
@@ -190,7 +190,7 @@ def _ha_starts(ha: HaModel, gaining: Sequence[str], present: Sequence[str]) -> I
     """Yield the HA guests of the *gaining* nodes. A partition that becomes quorate also recovers those of the rest."""
     if ha.manager and ha.manager.disarm:
         return
-    for sid, resource in (ha.resources or {}).items():
+    for sid, resource in ha.resources.or_else({}).items():
         service, owner = ha.services.get(sid), ha.owner(resource.vmid)
         if owner is None or resource.state not in _STARTED or (service and service.state == "error"):
             continue
@@ -254,7 +254,7 @@ def _has_cluster_vmid(facts: ClusterFacts, instance: Instance) -> bool:
     if not instance.is_outside:
         return True
     # A separated member moves its configurations away before it rejoins, while its guests keep running.
-    owned = facts.node(instance.node).guests_owned.value
+    owned = facts.node(instance.node).guests_owned.or_none
     has_config = owned is not None and any(guest.vmid == instance.vmid for guest in owned.guests)
     return hosts_outside_cluster(facts)[instance.node] is Standing.HALF_JOINED and not has_config
 
@@ -263,7 +263,7 @@ def _other_owner(facts: ClusterFacts, start: _Start) -> str:
     """Return a clause if the quorate partition does not assign the guest to the member that would start it."""
     ha = build_ha_model(facts)
     is_authoritative = any(node.name == ha.source_node for node in gates.quorate_nodes(facts))
-    if ha.guests is None or not is_authoritative or start.owner in hosts_outside_cluster(facts):
+    if not ha.guests.is_read or not is_authoritative or start.owner in hosts_outside_cluster(facts):
         return ""
     if (owner := ha.owner(start.vmid)) is None:
         return f"guest {start.vmid} no longer exists in the cluster"

@@ -124,7 +124,7 @@ class _Observer:
         """The running task by guest ID; by node name for a task that handles all guests of that node."""
         self._finished_tasks: dict[int | None, list[_FinishedTask]] = {}
         for node in facts.responding_nodes:
-            if not ((seen := node.get(GUEST_TASKS)) and (listing := seen.value)):
+            if not ((seen := node.get(GUEST_TASKS)) and (listing := seen.or_none)):
                 continue
             self._tasks_read.add(node.name)
             for task in listing.tasks:
@@ -187,9 +187,9 @@ class _Observer:
     def _judge_ha(self, promise: GuestPromise, guest: Guest | None) -> tuple[Outlook | None, str]:
         """Return HA's objection to the promise, or None, and HA's state as text; no text if HA does not act on it."""
         ha = self._ha
-        if ha.resources is None:
+        if not ha.resources.is_read:
             return Outlook.UNDECIDED, "the HA configuration could not be read"
-        resource, service = ha.resources.get(promise.sid), ha.services.get(promise.sid)
+        resource, service = ha.resources.value.get(promise.sid), ha.services.get(promise.sid)
         if resource is None or resource.state == "ignored":
             return None, ""
         if ha.manager is None:

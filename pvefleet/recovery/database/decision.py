@@ -14,6 +14,8 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
 from pvefleet.facts.database.tree_program import guest_owners
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.findings import database as kinds
 from pvefleet.recovery.database import sources
 from pvefleet.recovery.database.sources import BackupFit, RatedBackup
@@ -65,7 +67,7 @@ class Decision:
 def decide(facts: ClusterFacts, node: NodeFacts, request: SourceRequest) -> Decision:
     """Return the source for *node*. *facts* must include DATABASE_CHECK, EVIDENCE, GUESTS and HA."""
     seen = node[DATABASE_CHECK]
-    if seen.value is None:
+    if not seen.is_read:
         message = f"the database of {node.name} could not be checked"
         evidence = [seen.problem.message] if seen.problem else []
         return Decision(findings=(kinds.REPAIR_STATE_UNKNOWN.finding(node.name, message, evidence),))
@@ -100,8 +102,8 @@ def _with_effect_on_peers(finding: Finding) -> Finding:
 
 def node_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
     """Yield what keeps pmxcfs on *node* from being stopped safely, or from reaching the other nodes."""
-    name, pmxcfs = node.name, node.pmxcfs.value
-    watchdog = node.ha.watchdog.value if node.ha else None
+    name, pmxcfs = node.name, node.pmxcfs.or_none
+    watchdog = node[HA].watchdog.or_none
     if pmxcfs is None or watchdog is None:
         unknown = "pmxcfs is running" if pmxcfs is None else "the HA watchdog is armed"
         yield kinds.REPAIR_STATE_UNKNOWN.finding(name, f"could not determine whether {unknown} on {name}")
@@ -110,12 +112,12 @@ def node_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
         yield kinds.WATCHDOG_CANNOT_BE_RELEASED.finding(name, message)
     if not sources.is_clustered(facts, node):
         return
-    if node.conf_running_file.value is None:
+    if not node.conf_running_file.is_read:
         message = f"{name} is a cluster member, but its /etc/corosync/corosync.conf is missing or unreadable"
         yield kinds.REPAIR_NEEDS_COROSYNC.finding(
             name, message, fix=fix_for_timeout([node], "conf_running_file") or _REFRESH
         )
-    elif node.quorum.value is None:
+    elif not node.quorum.is_read:
         fix = fix_for_timeout([node], "quorum")
         yield kinds.REPAIR_NEEDS_COROSYNC.finding(name, f"corosync is not responding on {name}", fix=fix)
 
@@ -147,8 +149,8 @@ def _damaged_peers(facts: ClusterFacts, node: NodeFacts) -> dict[str, DatabaseCo
     return {
         peer.name: check.copy
         for peer in facts.responding_nodes
-        if peer.name in members and peer.pmxcfs.value and not peer.pmxcfs.value.mounted
-        if (check := peer[DATABASE_CHECK].value) and check.copy.stops_pmxcfs
+        if peer.name in members and peer.pmxcfs.or_none and not peer.pmxcfs.value.mounted
+        if (check := peer[DATABASE_CHECK].or_none) and check.copy.stops_pmxcfs
     }
 
 
@@ -168,12 +170,12 @@ def _peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy, pee
     if peer is None:
         message = f"could not determine whether {node.name} has changes that the other nodes lack"
         return [kinds.REPAIR_LOSES_DATA.finding(node.name, message, [f"online, but not readable: {listed(peers)}"])]
-    check, vmlist = peer[DATABASE_CHECK].value, peer.guests_owned.value
+    check, vmlist = peer[DATABASE_CHECK].or_none, peer.guests_owned.or_none
     if check is None or vmlist is None:
         return [kinds.REPAIR_STATE_UNKNOWN.finding(peer.name, f"the database of {peer.name} could not be checked")]
     owners, evidence = {guest.vmid: guest.node for guest in vmlist.guests}, []
     # A running pmxcfs is synchronized, but may have been read a moment later than its peer.
-    is_synchronized = bool(node.members.value and node.members.value.cluster)
+    is_synchronized = bool(node.members.or_none and node.members.value.cluster)
     if not is_synchronized and not check.copy.defects and damaged.version > check.copy.version:
         evidence.append(f"{node.name} has version {damaged.version}, and {peer.name} has {check.copy.version}")
     if not is_synchronized and (only_here := sorted(guest_owners(damaged.files).keys() - owners.keys())):
@@ -217,7 +219,7 @@ def _has_guests(rated: RatedBackup) -> bool:
 
 def _has_copy_in_memory(node: NodeFacts, damaged: DatabaseCopy) -> bool:
     """Return whether a running pmxcfs still has the files that are lost on the disk."""
-    return not damaged.is_complete and bool(node.folders and node.pve_name in (node.folders.value or ()))
+    return not damaged.is_complete and bool(node.folders and node.pve_name in node.folders.or_else(()))
 
 
 def _no_source(node: NodeFacts, message: str, rated: tuple[RatedBackup, ...]) -> Decision:
@@ -263,7 +265,7 @@ def _from_backup(node: NodeFacts, damaged: DatabaseCopy, rated: RatedBackup) -> 
 
 def _owner_risks(node: NodeFacts, owners: Mapping[int, str], known: list[str] | None = None) -> Iterator[Finding]:
     """Yield the finding about the *known* outdated owners, and about guests that run on *node* but lose it as owner."""
-    running, evidence = node.guest_processes.value if node.guest_processes else None, list(known or ())
+    running, evidence = node[GUESTS].processes.or_none, list(known or ())
     if running is None:
         yield kinds.REPAIR_STATE_UNKNOWN.finding(node.name, f"could not determine which guests run on {node.name}")
     for vmid in sorted(running.with_process) if running else ():

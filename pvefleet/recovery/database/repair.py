@@ -141,7 +141,7 @@ class RepairDatabase(Procedure[RepairPremise]):
 
     def premise(self, facts: ClusterFacts) -> RepairPremise:
         node, decision = facts.node(self.node), self._decide(facts)
-        check, backup = node[DATABASE_CHECK].value, decision.backup
+        check, backup = node[DATABASE_CHECK].or_none, decision.backup
         if decision == Decision():
             raise NothingToDo(f"the database of {self.node} is intact")
         if check is None or decision.method is None:
@@ -174,7 +174,7 @@ class RepairDatabase(Procedure[RepairPremise]):
     def impact(self, premise: RepairPremise, facts: ClusterFacts) -> tuple[str, ...]:
         lines = [f"guests keep running; new SSH logins to {self.node} may fail until pmxcfs has started"]
         node = facts.node(self.node)
-        check, backup, quorum = node[DATABASE_CHECK].value, self._decide(facts).backup, node.quorum.value
+        check, backup, quorum = node[DATABASE_CHECK].or_none, self._decide(facts).backup, node.quorum.or_none
         if check and premise.method is not Method.PEERS:
             source, before = backup.copy if backup and backup.copy else check.copy, check.copy.version
             entries = source.entries + (ADDED_ENTRIES if premise.holds_guests else 0)
@@ -299,7 +299,7 @@ class RepairDatabase(Procedure[RepairPremise]):
 def _new_owners(facts: ClusterFacts, decision: Decision, damaged: DatabaseCopy) -> dict[int, str]:
     """Return the owner of each guest in the new database."""
     peers = (facts.responding_node(name) for name in decision.peers)
-    if owned := next((peer.guests_owned.value for peer in peers if peer and peer.guests_owned.value), None):
+    if owned := next((peer.guests_owned.value for peer in peers if peer and peer.guests_owned.or_none), None):
         return {guest.vmid: guest.node for guest in owned.guests}
     return guest_owners((decision.backup.copy if decision.backup and decision.backup.copy else damaged).files)
 
@@ -364,10 +364,10 @@ def has_old_database(facts: ClusterFacts, *, node: str, repair: str) -> Verdict:
 def _has_ended_in(facts: ClusterFacts, node: str, repair: str, states: tuple[str, ...], otherwise: str) -> Verdict:
     """Check the state that the task has left. A failure after which the node is unchanged counts as a refusal."""
     node_facts, task = facts.node(node), detached_tasks.task_on(facts, node=node, task=TASK)
-    check = node_facts[DATABASE_CHECK].value
+    check = node_facts[DATABASE_CHECK].or_none
     if task and task.running:
         return unmet(f"{node}: {task.last_line or 'the repair has started'}")
-    if check is None or node_facts[TASKS].value is None:
+    if check is None or not node_facts[TASKS].is_read:
         return unmet(f"the state of the repair on {node} could not be read")
     is_half_done = repair in check.repairs and sources.has_defect(check.copy, "interrupted")
     if check.repairs.get(repair, "") in states and not is_half_done:
@@ -380,7 +380,7 @@ def _has_ended_in(facts: ClusterFacts, node: str, repair: str, states: tuple[str
 def is_intact(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that pmxcfs is running on *node*, and that its database has no defects."""
     node_facts = facts.node(node)
-    check = node_facts[DATABASE_CHECK].value
+    check = node_facts[DATABASE_CHECK].or_none
     if check is None:
         return unmet(f"the database of {node} could not be checked")
     if check.copy.defects:

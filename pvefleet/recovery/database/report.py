@@ -89,7 +89,7 @@ def database_report(facts: ClusterFacts, names: Sequence[str]) -> DatabaseReport
 
 
 def _row(facts: ClusterFacts, node: NodeFacts) -> DatabaseRow:
-    check, running = node[DATABASE_CHECK].value, node.pmxcfs.value.mounted if node.pmxcfs.value else None
+    check, running = node[DATABASE_CHECK].or_none, node.pmxcfs.value.mounted if node.pmxcfs.or_none else None
     if check is None:
         return DatabaseRow(node.name, DatabaseResult.UNKNOWN, running)
     copy = check.copy

@@ -45,12 +45,12 @@ def has_defect(copy: DatabaseCopy, *kinds: str) -> bool:
 
 def is_mounted(node: NodeFacts) -> bool:
     """Return whether pmxcfs is known to be running on *node*."""
-    return bool(node.pmxcfs.value and node.pmxcfs.value.mounted)
+    return bool(node.pmxcfs.or_none and node.pmxcfs.value.mounted)
 
 
 def is_clustered(facts: ClusterFacts, node: NodeFacts) -> bool:
     """Return whether anything says that *node* is a cluster member. A damaged database alone cannot rule that out."""
-    check = node[DATABASE_CHECK].value
+    check = node[DATABASE_CHECK].or_none
     return (
         node.conf_running_file.kind is not ProblemKind.ABSENT
         or bool(check and check.copy.cluster)
@@ -65,10 +65,10 @@ def healthy_peers(facts: ClusterFacts, node: NodeFacts) -> tuple[str, ...]:
         peer.name
         for peer in facts.responding_nodes
         if peer.name in connected
-        and peer.members.value
+        and peer.members.or_none
         and peer.members.value.cluster
         and peer.folders
-        and node.pve_name in (peer.folders.value or ())
+        and node.pve_name in peer.folders.or_else(())
     )
 
 
@@ -77,14 +77,14 @@ def supplying_peers(facts: ClusterFacts, node: NodeFacts) -> tuple[str, ...]:
 
     Without /etc/pve, a node lacks the other nodes' host keys, so pvefleet on its console may not be able to read them.
     """
-    status, responding = node.quorum.value, {peer.name for peer in facts.responding_nodes}
+    status, responding = node.quorum.or_none, {peer.name for peer in facts.responding_nodes}
     members = (membership(facts).by_id(member.nodeid) for member in (status.members if status else ()))
     return healthy_peers(facts, node) or tuple(peer.name for peer in members if peer and peer.name not in responding)
 
 
 def rated_backups(facts: ClusterFacts, node: NodeFacts) -> tuple[RatedBackup, ...]:
     """Return the backups on *node*, the one with the latest write first."""
-    check = node[DATABASE_CHECK].value
+    check = node[DATABASE_CHECK].or_none
     newest_first = sorted(
         check.backups if check else (),
         key=lambda backup: (backup.copy.written_at, backup.copy.version, backup.path) if backup.copy else (0, 0, ""),
@@ -115,7 +115,7 @@ def rate_backup(facts: ClusterFacts, node: NodeFacts, backup: DatabaseBackup) ->
 
 def _identities(node: NodeFacts, backup: DatabaseBackup, copy: DatabaseCopy) -> Iterator[tuple[str, bool]]:
     """Yield what can be compared, the most conclusive first, and whether it matches. A name can only disprove."""
-    check, conf = node[DATABASE_CHECK].value, node.conf_running_file.value
+    check, conf = node[DATABASE_CHECK].or_none, node.conf_running_file.or_none
     authorities = (*node.fingerprint.authorities, check.copy.authority if check else "")
     if backup.authkey and node.fingerprint.authkey:
         yield "corosync authkey", backup.authkey == node.fingerprint.authkey

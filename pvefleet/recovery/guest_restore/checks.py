@@ -54,7 +54,7 @@ def writable_nodes(facts: ClusterFacts) -> tuple[str, ...]:
 @cached_per_facts
 def _owners_by_node(facts: ClusterFacts) -> tuple[Mapping[int, str] | None, ...]:
     names = {node.pve_name: node.name for node in facts.nodes}
-    lists = (node.guests_owned.value for node in _ownership_sources(facts))
+    lists = (node.guests_owned.or_none for node in _ownership_sources(facts))
     return tuple(
         None if owned is None else {guest.vmid: names.get(guest.node, guest.node) for guest in owned.guests}
         for owned in lists
@@ -72,7 +72,7 @@ def why_cluster_is_not_ready(facts: ClusterFacts) -> str:
     """Return why the state of quorum and /etc/pve allows no restore, or an empty string."""
     if unconfirmed := gates.why_owners_are_unconfirmed(facts):
         return unconfirmed
-    if unlisted := ", ".join(node.name for node in _ownership_sources(facts) if node.guests_owned.value is None):
+    if unlisted := ", ".join(node.name for node in _ownership_sources(facts) if not node.guests_owned.is_read):
         return f"the guest list of {unlisted} could not be read"
     if not writable_nodes(facts):
         if late := ", ".join(node.name for node in facts.responding_nodes if node.quorum.kind is ProblemKind.TIMED_OUT):
@@ -172,7 +172,7 @@ def no_native_restore_runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verd
     """
     owner = facts.responding_node(node)
     marks = owner.get(GUEST_MARKS) if owner else None
-    if marks is None or marks.tasks.value is None:
+    if marks is None or not marks.tasks.is_read:
         return unmet(f"the running tasks on {node} could not be read")
     for task in marks.tasks.value:
         if task.upid.type in ("qmrestore", "vzrestore") and task.upid.id == str(vmid):

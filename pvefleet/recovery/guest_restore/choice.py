@@ -201,11 +201,11 @@ def choose_backups(
             unusable.append(finding.with_advice((*finding.advice, *_verification_fix(point, options))))
         elif (problem := configs[point].problem) and problem.kind in (ProblemKind.FAILED, ProblemKind.NOT_UNDERSTOOD):
             unusable.append(_unreadable_finding(point, f"cannot be read: {problem.message}", previous, copies, options))
-        elif (config := configs[point].value) is None:
+        elif (config := configs[point].or_none) is None:
             message = f"cannot restore guest {vmid}: {point.volid} was not read: {problem.message if problem else ''}"
             unusable.append(BACKUP_UNREADABLE.finding(str(vmid), message, fix=_RETRY_FIX))
         else:
-            earlier = configs[older].value if older and older in configs else None
+            earlier = configs[older].or_none if older and older in configs else None
             storages = tuple(dict.fromkeys(copy.storage for copy in copies))
             backups.append(
                 replace(
@@ -301,7 +301,7 @@ def _unreadable_finding(
 def _remarks(facts: ClusterFacts, options: RestoreOptions, vmids: Sequence[int]) -> Iterator[Finding]:
     points = restore_points(facts)
     # A node without /etc/pve cannot list its storages, just like a node that is down.
-    able = {node.name for node in facts.responding_nodes if node.pmxcfs.value is None or node.pmxcfs.value.mounted}
+    able = {node.name for node in facts.responding_nodes if not node.pmxcfs.is_read or node.pmxcfs.value.mounted}
     for gap in points.gaps if (vmids or options.source) and not options.archive else ():
         if options.source and gap.storage not in ("", options.source.backups):
             continue

@@ -16,6 +16,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.backup import takeovers
 from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
 from pvefleet.guests import owed
 from pvefleet.guests.backup import hold, other_site, standby
@@ -122,21 +123,21 @@ class _Planner:
     def __init__(
         self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
     ) -> None:
-        view, held, nodes = replication_view(facts), hold.held_guests(facts), checks.cluster_nodes(facts)
+        view, held, nodes = replication_view(facts), hold.held_guests(facts).or_none, checks.cluster_nodes(facts)
         hint = suggest(f"{PROGRAM} cluster.status")
         if why := checks.why_cluster_is_not_ready(facts):
             raise Refused(f"cannot restore guests: {why}", hint=hint)
-        has_ha = any(node.guests and node.guests.ha.value is not None for node in nodes)
-        if view.storages is None or view.file is None or held is None or not has_ha:
+        has_ha = any(node[GUEST_CONFIGS].ha.is_read for node in nodes)
+        if not view.storages.is_read or view.file is None or held is None or not has_ha:
             unread = "the storages, replication jobs, HA resources or held guests"
             raise Refused(
                 f"cannot restore guests: {unread} could not be read", hint=suggest(f"{PROGRAM} cluster.check")
             )
-        if options.source and other_site.takeover_records(facts) is None:
+        if options.source and not other_site.takeover_records(facts).is_read:
             unread = f"the records in {takeovers.DIRECTORY} could not be read"
             raise Refused(f"cannot restore guests: {unread}", hint=suggest(f"{PROGRAM} cluster.check"))
         self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
-        self._view, self._held, self.storages = view, held, view.storages
+        self._view, self._held, self.storages = view, held, view.storages.value
         self._guests = guests_by_vmid(facts)
         self.placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
         self._placer_of_all = Placer(facts, self.storages, to=options.to, storage=options.storage)
@@ -331,7 +332,7 @@ class _Planner:
 
     def _way_back(self, guest: RestoredGuest, existing: Guest) -> WayBack | None:
         """Return None if the record is unreadable, so that the restore does not fail because of it."""
-        starts = owed.owed_starts(self._facts)
+        starts = owed.owed_starts(self._facts).or_none
         if starts is None:
             return None
         volumes = own_local_volumes(guest.vmid, existing.conf, self.storages) if existing.conf else ()

@@ -19,7 +19,7 @@ READS = frozenset({TAKEOVERS, TASKS, TASK_HISTORY})
 
 def _is_restored_and_held(facts: ClusterFacts, guest: Guest, record: Takeover) -> bool:
     """Check that the recorded restore has finished, and that pvefleet has not started the guest since."""
-    held = (hold.held_guests(facts) or {}).get(guest.vmid)
+    held = hold.held_guests(facts).or_else({}).get(guest.vmid)
     if not (held and held.complete and held.from_backup):
         return False
     return checks.has_receipt(facts, node=guest.node, receipts=(f"restored-{guest.vmid}-{record.key}",)).met
@@ -34,7 +34,7 @@ def restore_key(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | Non
 
 def current_takeovers(facts: ClusterFacts, source: Standby | None) -> dict[int, Takeover]:
     """Return the records of the guests that were restored from *source* and not handed back, by their VMIDs there."""
-    held, found = hold.held_guests(facts), {}
+    held, found = hold.held_guests(facts).or_none, {}
     for guest in guest_inventory(facts).guests:
         record = other_site.takeover_of(facts, guest)
         if held is None or record is None or source is None or record.source != source.source:

@@ -29,7 +29,7 @@ def list_backups(fleet: Fleet, text: str) -> GuestBackupsReport:
     facts = read_restore_points(fleet, named_vmids(selector), GUEST_CONFIGS, *sections_for(selector))
     is_live = fleet.replay is None and fleet.offline is None
     read = read_archive_configs(fleet, points_to_identify(facts, selector) if is_live else ())
-    configs = {point.vmid: config.value for point, config in read.items() if config.value}
+    configs = {point.vmid: config.value for point, config in read.items() if config.or_none}
     return backup_list(facts, selector, configs, fleet.selected_node_names)
 
 

@@ -192,7 +192,7 @@ def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[NextSt
 
 def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
     """Yield a note for each volume that a failed restore has left. *facts* must hold TASKS and GUEST_CONFIGS."""
-    read = {node.name for node in facts.responding_nodes if node[TASKS].value is not None}
+    read = {node.name for node in facts.responding_nodes if node[TASKS].is_read}
     if unread := sorted({guest.node for guest in guests} - read):
         yield native_step(
             f"the tasks on {listed(unread)} could not be read, so it is unknown whether a failed restore "

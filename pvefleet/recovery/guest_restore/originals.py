@@ -31,6 +31,7 @@ from pvefleet.facts.backup.archive_configs import DiskContent
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.failover.decide import cluster_storages, cluster_time
 from pvefleet.findings.guest_restore import (
     BACKUP_JOB_PAUSED,
@@ -91,7 +92,7 @@ _FAILOVER_FIX = (
 @cached_per_facts
 def zfs_volumes(facts: ClusterFacts) -> Mapping[int, list[tuple[str, str]]]:
     """Return the node and dataset of each guest volume on the cluster's ZFS storages, by the VMID in its name."""
-    storages = replication_view(facts).storages or {}
+    storages = replication_view(facts).storages.or_else({})
     parents = {storage.get("pool") for storage in storages.values() if is_local_zfs(storage)}
     found: dict[int, list[tuple[str, str]]] = defaultdict(list)
     for node in checks.cluster_nodes(facts):
@@ -192,7 +193,7 @@ def has_same_devices(backup: ChosenBackup, guest: Guest | None) -> bool:
 
 def disabled_backup_jobs_findings(facts: ClusterFacts, held: Sequence[Guest]) -> Iterator[Finding]:
     """Yield a finding for each backup job that holding these guests disables for all its other guests too."""
-    lists = (node[BACKUP_JOBS].value for node in checks.cluster_nodes(facts))
+    lists = (node[BACKUP_JOBS].or_none for node in checks.cluster_nodes(facts))
     for job in next((jobs for jobs in lists if jobs is not None), ()):
         if job.pool:
             included = [guest.vmid for guest in held if guest.pool == job.pool]
@@ -224,13 +225,13 @@ def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
         return f"an HA resource with the VMID {vmid} exists"
     if jobs := [job.id for job in replication_view(facts).jobs_of(vmid)]:
         return f"replication job {jobs[0]} exists"
-    return f"guest {vmid} is held after an unfinished restore" if vmid in (hold.held_guests(facts) or ()) else ""
+    return f"guest {vmid} is held after an unfinished restore" if vmid in hold.held_guests(facts).or_else(()) else ""
 
 
 @cached_per_facts
 def ha_states(facts: ClusterFacts) -> Mapping[int, str]:
     """Return the requested state of each HA resource, by VMID."""
-    lists = (node.guests.ha.value for node in checks.cluster_nodes(facts) if node.guests)
+    lists = (node[GUEST_CONFIGS].ha.or_none for node in checks.cluster_nodes(facts) if node.has(GUEST_CONFIGS))
     resources = next((found for found in lists if found is not None), ())
     return {resource.vmid: resource.state or "started" for resource in resources if resource.vmid is not None}
 
@@ -313,7 +314,7 @@ def _has_survived(facts: ClusterFacts, guest: Guest, volume: str, storages: Mapp
     name, pool = volume.partition(":")[0], pool_of(facts, guest.node)
     if name in storages and is_local_zfs(storages[name]) and pool is not None:
         return dataset_of(volume, storages) in pool.datasets
-    visible = next((node[HELD_VOLUMES].value for node in facts.responding_nodes if node.name == guest.node), None)
+    visible = next((node[HELD_VOLUMES].or_none for node in facts.responding_nodes if node.name == guest.node), None)
     return volume in visible.by_storage[name] if visible and name in visible.by_storage else None
 
 

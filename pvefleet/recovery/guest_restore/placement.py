@@ -16,6 +16,7 @@ from pvefleet.core.formatting import listed, size
 from pvefleet.evidence.last_write import LastWriteBounds
 from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.storage.separate_storages import UNRESPONSIVE
 from pvefleet.failover.placement import PlacementTerms, place_guests
 from pvefleet.findings.guest_restore import NO_TARGET, TARGET_STORAGE_FULL, THIN_STORAGE_MAY_FILL
@@ -74,9 +75,7 @@ class Placer:
         self._storages, self._to, self._storage = storages, to, storage
         self._nodes = {name: target_node(facts, name) for name in writable_nodes(facts)}
         rows = {
-            (node.name, row.name): row
-            for node in facts.responding_nodes
-            for row in (node.room.storages.value if node.room else None) or ()
+            (node.name, row.name): row for node in facts.responding_nodes for row in node[ROOM].storages.or_else(())
         }
         self._free = {place: row.available * 1024 for place, row in rows.items() if row.status == "active"}
         self._unresponsive = {place for place, row in rows.items() if row.status == UNRESPONSIVE}

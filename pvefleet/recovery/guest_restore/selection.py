@@ -32,7 +32,7 @@ def selected_vmids(
 
     With ``--from``, the selector refers to *source_guests*. If these are unknown, each guest with a backup counts.
     """
-    inventory, selector, held = guest_inventory(facts), parse(options.guests), hold.held_guests(facts)
+    inventory, selector, held = guest_inventory(facts), parse(options.guests), hold.held_guests(facts).or_none
     if not inventory.known or (options.held and held is None):
         raise Refused("no node returned the list of guests and their holds", hint=suggest(f"{PROGRAM} cluster.status"))
     ranges = [term for term in selector.terms if term.kind is TermKind.RANGE]
@@ -63,7 +63,7 @@ def _awaiting_restore(facts: ClusterFacts, options: RestoreOptions, source_guest
 
     A restore may keep part of a hold, which does not count.
     """
-    site, holds = options.source.source if options.source else "", hold.held_guests(facts) or {}
+    site, holds = options.source.source if options.source else "", hold.held_guests(facts).or_else({})
     held = {vmid for vmid, guest in holds.items() if guest.site == site and not guest.released}
     known = SiteGuests(source_guests) if source_guests else None
     renumbered = {}
@@ -76,7 +76,7 @@ def _awaiting_restore(facts: ClusterFacts, options: RestoreOptions, source_guest
 
 def source_storage_finding(facts: ClusterFacts, source: Standby) -> Finding | None:
     """Return a finding if the storage with the other cluster's backups is not named, or not an enabled one."""
-    listings = [value for node in facts.responding_nodes if (value := node[RESTORE_POINTS].value)]
+    listings = [value for node in facts.responding_nodes if (value := node[RESTORE_POINTS].or_none)]
     names = sorted({listing.storage for value in listings for listing in value.listings})
     if source.backups in names or (source.backups and not listings):
         return None

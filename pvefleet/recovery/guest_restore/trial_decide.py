@@ -14,6 +14,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.guests.vmid_rules import VmidRules
 from pvefleet.findings.guest_restore import VMID_IN_USE
 from pvefleet.findings.restore_tests import NO_NODE_FOR_TEST, TEMPLATES_NOT_TESTED, TEST_MAY_FILL_STORAGE
@@ -113,14 +115,14 @@ def _required_storages(facts: ClusterFacts, request: TrialRequest) -> Mapping[st
     view, records, hint = replication_view(facts), recorded_tests(facts), f"{PROGRAM} cluster.status"
     if why := checks.why_cluster_is_not_ready(facts):
         raise Refused(f"cannot test a restore: {why}", hint=hint)
-    has_ha = any(node.guests and node.guests.ha.value is not None for node in checks.cluster_nodes(facts))
-    if view.storages is None or view.file is None or records is None or not has_ha:
+    has_ha = any(node[GUEST_CONFIGS].ha.is_read for node in checks.cluster_nodes(facts))
+    if not view.storages.is_read or view.file is None or records is None or not has_ha:
         unread = "the storages, replication jobs, HA resources or earlier tests"
         raise Refused(f"cannot test a restore: {unread} could not be read", hint=suggest(f"{PROGRAM} cluster.check"))
     for backup in request.choice.backups:
         if backup.vmid in records.newer_format:
             raise Refused(f"a newer pvefleet has recorded the tests of guest {backup.vmid}", hint="upgrade pvefleet")
-    return view.storages
+    return view.storages.value
 
 
 def _isolated_needs(backup: ChosenBackup, storages: Mapping[str, Storage]) -> Needs:
@@ -190,8 +192,8 @@ def _start_problems(facts: ClusterFacts, needs: Needs, name: str) -> Iterator[st
 def _space_problem(facts: ClusterFacts, backup: ChosenBackup, name: str, storage: str) -> str:
     if not any(disk.is_allocated for disk in backup.disks):
         return ""
-    room = facts.node(name).room
-    row = next(row for row in (room.storages.value if room else None) or () if row.name == storage)
+    room = facts.node(name).get(ROOM)
+    row = next(row for row in (room.storages.or_none if room else None) or () if row.name == storage)
     spare = max(0, int(1024 * (row.available - _STORAGE_RESERVE * row.total)))
     # A container without a size limit needs at least the size of its backup.
     needed = backup.config.allocated_bytes or backup.size

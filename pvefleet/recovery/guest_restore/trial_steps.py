@@ -22,7 +22,7 @@ from pvefleet.facts.backup.trials import (
     TrialOutcome,
     TrialResult,
 )
-from pvefleet.facts.cluster_facts import ClusterFacts, node_value
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.detached import UNIT as TASK_UNIT
 from pvefleet.guest_power.checks import can_start_guests
@@ -106,7 +106,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
 
 def result_of(facts: ClusterFacts, plan: TrialPlan) -> TrialResult | None:
     """Return the newest result that this run has recorded for the guest, or None."""
-    records = node_value(facts, plan.node, RESTORE_TESTS)
+    records = facts.node(plan.node)[RESTORE_TESTS].or_none
     results = records.results.get(plan.vmid, ()) if records else ()
     return next((result for result in reversed(results) if result.token == plan.token), None)
 
@@ -121,7 +121,7 @@ def _was_read(facts: ClusterFacts, plan: TrialPlan) -> Verdict:
 
 
 def _own_test(facts: ClusterFacts, plan: TrialPlan) -> ActiveTrial | None:
-    test = node_value(facts, plan.node, ACTIVE_RESTORE_TEST)
+    test = facts.node(plan.node)[ACTIVE_RESTORE_TEST].or_none
     return test if test and (test.token, test.vmid) == (plan.token, plan.vmid) else None
 
 
@@ -138,7 +138,7 @@ def node_is_idle(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     """Check that the node has no other test, and no leftovers of an earlier attempt at this test."""
     if not (read := _was_read(facts, plan)).met:
         return read
-    test = node_value(facts, plan.node, ACTIVE_RESTORE_TEST)
+    test = facts.node(plan.node)[ACTIVE_RESTORE_TEST].or_none
     if test is None or (_own_test(facts, plan) and not test.started):
         return MET
     if test.problem:
@@ -186,7 +186,7 @@ def has_passed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
         return MET
     if not (read := _was_read(facts, plan)).met:
         return read
-    if node_value(facts, plan.node, RESTORE_TESTS) is None:
+    if facts.node(plan.node)[RESTORE_TESTS].or_none is None:
         return unmet(f"the results of restore tests could not be read on {plan.node}")
     test = _own_test(facts, plan)
     if not is_not_running(facts, node=plan.node, task=TASK).met:

@@ -14,7 +14,7 @@ from pvefleet.recovery.guest_restore.checks import cluster_nodes
 
 def vmid_rules(facts: ClusterFacts) -> VmidRules | None:
     """Return the cluster's rules; None if no node could read them."""
-    return next((rules for node in cluster_nodes(facts) if (rules := node[VMID_RULES].value)), None)
+    return next((rules for node in cluster_nodes(facts) if (rules := node[VMID_RULES].or_none)), None)
 
 
 def unknown_rules_notes(facts: ClusterFacts) -> tuple[str, ...]:

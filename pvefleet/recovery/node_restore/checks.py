@@ -92,8 +92,8 @@ def _why_foreign(situation: Situation, backup: Backup) -> str:
 
 
 def _why_not_fresh(node: NodeFacts) -> str:
-    owned = node.guests_owned.value
-    if node.conf_running_file.value or node.conf_cluster_file.value:
+    owned = node.guests_owned.or_none
+    if node.conf_running_file.or_none or node.conf_cluster_file.or_none:
         return "it is a member of a cluster"
     if owned is None or not in_no_cluster(node) or not node.fingerprint.authorities:
         return "its /etc/pve could not be read"
@@ -111,10 +111,10 @@ def membership_signs(facts: ClusterFacts, name: str) -> list[str]:
             continue
         signs += [
             f"{node.name}: corosync link {link.number} is connected"
-            for link in (node.links.value.links if node.links.value else ())
+            for link in (node.links.value.links if node.links.or_none else ())
             if any(end.nodeid == peer.nodeid and end.state == "connected" for end in link.peers)
         ]
-        listing = node.members.value.nodes if node.members.value and node.quorum.value else ()
+        listing = node.members.value.nodes if node.members.or_none and node.quorum.or_none else ()
         signs += [f"{node.name}: online in pmxcfs" for entry in listing if entry.name == pve_name and entry.online]
     return signs
 
@@ -152,7 +152,7 @@ def _cluster_findings(situation: Situation, stated_off: Collection[str]) -> Iter
         else:
             yield from _peer_findings(situation, peer, stated_off)
     for other in situation.facts.responding_nodes if situation.mode is Mode.REBUILD else ():
-        guests = other.guests_owned.value.guests if other.guests_owned.value else ()
+        guests = other.guests_owned.value.guests if other.guests_owned.or_none else ()
         taken = [guest.vmid for guest in guests if guest.vmid in situation.owners]
         if taken and other is not situation.node and other.pve_name not in situation.peers:
             message = f"{other.name} has {format_vmids(taken)}, which the backup would restore a second time"
@@ -216,9 +216,9 @@ def _installation_findings(situation: Situation) -> Iterator[Finding]:
             yield kinds.INSTALLATION_DIFFERS.finding(
                 node.name, f"the host {hostname} will be renamed to {node.pve_name}"
             )
-    live = situation.source.version.value if situation.source else None
+    live = situation.source.version.or_none if situation.source else None
     recorded = re.search(r"pve-manager/([\d.]+)", situation.host.release if situation.host else "")
-    old, new = live.version if live else recorded[1] if recorded else "", node.version.value
+    old, new = live.version if live else recorded[1] if recorded else "", node.version.or_none
     if old and new and old.partition(".")[0] != new.version.partition(".")[0]:
         whose = "the cluster runs" if live else "the backup is from"
         yield kinds.INSTALLATION_DIFFERS.finding(

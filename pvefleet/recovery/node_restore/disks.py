@@ -35,12 +35,12 @@ def is_releasable(held: HeldGuest) -> bool:
 
 def disk_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, comparison: Comparison) -> str:
     """Return why the guest of *node* must stay held, or an empty string. See also :func:`open_doubt`."""
-    held = (node[HELD_GUESTS].value or {}).get(vmid)
+    held = node[HELD_GUESTS].or_else({}).get(vmid)
     if held and held.site:
         return f"it is held for cluster {held.site}, which may be running it; guest.start checks that and releases it"
     if held and not is_releasable(held):
         return f"{held.by} has not released it, so its disks may be incomplete"
-    files = node[GUEST_CONFIGS].files.value
+    files = node[GUEST_CONFIGS].files.or_none
     own = (file.conf for file in (files.files if files else ()) if (file.node, file.vmid) == (node.pve_name, vmid))
     conf = next(own, None)
     if conf is None:
@@ -62,8 +62,8 @@ def open_doubt(facts: ClusterFacts, vmid: int, comparison: Comparison, accepted:
 
 def are_all_lost(facts: ClusterFacts, guest: Guest) -> bool:
     """Check that the storages of the guest's node are available, and have none of the guest's disks."""
-    node, storages = facts.responding_node(guest.node), replication_view(facts).storages or {}
-    visible = node[HELD_VOLUMES].value if node else None
+    node, storages = facts.responding_node(guest.node), replication_view(facts).storages.or_else({})
+    visible = node[HELD_VOLUMES].or_none if node else None
     volumes = [volume for volume in disk_volumes(guest.conf) if not volume.startswith("/")] if guest.conf else []
 
     def is_lost(volume: str) -> bool:
@@ -74,8 +74,8 @@ def are_all_lost(facts: ClusterFacts, guest: Guest) -> bool:
 
 
 def _volume_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, volume: str) -> str:
-    visible, config = node[HELD_VOLUMES].value, node[REPLICATION_CONFIG]
-    if visible is None or config.storages.value is None or config.jobs.value is None:
+    visible, config = node[HELD_VOLUMES].or_none, node[REPLICATION_CONFIG]
+    if visible is None or not config.storages.is_read or not config.jobs.is_read:
         return f"the storages of {node.name} could not be read"
     if volume.startswith("/"):
         return "" if volume in visible.paths else f"{volume} is missing or empty on {node.name}"

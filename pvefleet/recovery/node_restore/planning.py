@@ -39,7 +39,7 @@ from pvefleet.recovery.node_restore.situation import (
 
 def identity_of(node: NodeFacts) -> str:
     """Return a text that changes with the corosync.conf or the authkey of a member."""
-    file = node.conf_cluster_file.value
+    file = node.conf_cluster_file.or_none
     return f"{file.digest if file else ''}:{node.fingerprint.authkey}"
 
 
@@ -53,22 +53,22 @@ def guests_to_add(situation: Situation, named: Collection[int]) -> tuple[int, ..
     source = situation.source
     if source is None or not situation.will_have_quorum:
         return ()
-    directories = source.folders.value if source.folders else None
+    directories = source.folders.or_none if source.folders else None
     lost_all = directories is not None and situation.node.pve_name not in directories
     wanted = situation.guests_in_backup if lost_all else named
     return tuple(sorted(vmid for vmid in wanted if vmid not in situation.owners))
 
 
 def _held(situation: Situation) -> Mapping[int, HeldGuest]:
-    recorded = (situation.source[HELD_GUESTS].value if situation.source else None) or {}
+    recorded = (situation.source[HELD_GUESTS].or_none if situation.source else None) or {}
     return {vmid: held for vmid, held in recorded.items() if vmid not in ended_holds(situation.facts)}
 
 
 def _members_afterwards(situation: Situation) -> dict[str, NodeFacts]:
     """Return the responding nodes that share the node's /etc/pve after the run, by their name in the cluster."""
-    status = situation.source.quorum.value if situation.source else None
+    status = situation.source.quorum.or_none if situation.source else None
     nodeids = {member.nodeid for member in status.members} if status else set()
-    others = [node for node in situation.members if node.quorum.value and node.quorum.value.nodeid in nodeids]
+    others = [node for node in situation.members if node.quorum.or_none and node.quorum.value.nodeid in nodeids]
     return {node.pve_name: node for node in (*others, situation.node)}
 
 
@@ -204,10 +204,10 @@ def _unrecorded(situation: Situation) -> tuple[int, ...]:
 def _settled(situation: Situation) -> tuple[int, ...]:
     """Return the recorded VMIDs that have no data any more, or have their configuration and are owed no start."""
     facts = situation.facts
-    pending = {*_unconfigured(situation), *(owed_starts(facts) or ())}
+    pending = {*_unconfigured(situation), *owed_starts(facts).or_else(())}
     if situation.comparison.doubts:
         pending.update(owed_without_config(facts))
-    recorded = (recorded_starts(facts) or {}).values()
+    recorded = recorded_starts(facts).or_else({}).values()
     return tuple(sorted({entry.vmid for entry in recorded if entry.event == WITHOUT_CONFIG} - pending))
 
 
@@ -224,7 +224,7 @@ def _jobs_to_disable(situation: Situation, restored: Sequence[NodeFacts]) -> tup
     source, targets = situation.source, {node.pve_name: node for node in restored}
     if source is None or not targets:
         return ()
-    jobs = source[REPLICATION_CONFIG].jobs.value
+    jobs = source[REPLICATION_CONFIG].jobs.or_none
     if jobs is None:
         raise Refused(
             f"the replication jobs could not be read on {source.name}", hint=suggest(f"{PROGRAM} cluster.check")

@@ -26,7 +26,7 @@ _TIMEOUT = 30.0
 
 def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled: bool) -> Verdict:
     """Check that *node* shows all these jobs as disabled, or all as enabled."""
-    config = facts.node(node)[REPLICATION_CONFIG].jobs.value
+    config = facts.node(node)[REPLICATION_CONFIG].jobs.or_none
     if config is None:
         return unmet(f"the replication jobs could not be read on {node}")
     others = [job.id for job in config.jobs if job.id in jobs and job.disabled != disabled]
@@ -36,7 +36,7 @@ def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled:
 
 def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
     """Check that a run of *job* would destroy nothing on its target. *facts* must hold COMPARISON_READS."""
-    view, held = replication_view(facts), hold.held_guests(facts)
+    view, held = replication_view(facts), hold.held_guests(facts).or_none
     entry = view.jobs_by_id.get(job)
     if entry is None or held is None:
         return unmet("the job or the held guests could not be read")

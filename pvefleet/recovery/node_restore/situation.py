@@ -67,12 +67,12 @@ class Inputs:
 
 def state_of(node: NodeFacts) -> RestoreState | None:
     """Return the progress of a restore on *node*, or None if it is unknown."""
-    return node[RESTORE_STATE].value
+    return node[RESTORE_STATE].or_none
 
 
 def is_empty_and_alone(node: NodeFacts) -> bool:
     """Check that *node* is known to be in no cluster and to have no guests."""
-    owned = node.guests_owned.value
+    owned = node.guests_owned.or_none
     return node.responded and in_no_cluster(node) and owned is not None and not owned.guests
 
 
@@ -84,7 +84,7 @@ def awaits_quorum(node: NodeFacts) -> bool:
 
 def interfaces_of(node: NodeFacts) -> tuple[Interface, ...]:
     """Return the network interfaces of *node*; none if they were not read."""
-    return node[NETWORK].interfaces.value or ()
+    return node[NETWORK].interfaces.or_else(())
 
 
 def ip_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
@@ -122,7 +122,7 @@ class Situation:
                 ),
             )
         state = state_of(self.node)
-        if state is None or self.node[NETWORK].interfaces.value is None:
+        if state is None or not self.node[NETWORK].interfaces.is_read:
             raise Refused(
                 f"cannot restore {name}: its state could not be read", hint=suggest(f"{PROGRAM} cluster.check")
             )
@@ -137,7 +137,7 @@ class Situation:
             yield from (f"{seen.source} could not be read on {member.name}" for seen in needed if seen.problem)
         if self.mode is Mode.JOIN and self.source and not self.source.fingerprint.authkey:
             yield f"the corosync authkey could not be read on {self.source.name}"
-        if self.mode is not Mode.FINISH or not node[HELD_GUESTS].value:
+        if self.mode is not Mode.FINISH or not node[HELD_GUESTS].or_none:
             return
         for section in (node[HELD_VOLUMES], node[GUEST_CONFIGS].files, node[REPLICATION_CONFIG], node[ZFS]):
             late = (seen for seen in observations_in(section) if seen.kind is ProblemKind.TIMED_OUT)
@@ -149,7 +149,7 @@ class Situation:
         stages = self.state.stages
         if "joining" in stages:
             # The operator may have completed the restore by hand since.
-            owned = self.node.guests_owned.value
+            owned = self.node.guests_owned.or_none
             return owned is None or not owned.guests or bool(self.state.origin)
         own_ca = self.node.fingerprint.authorities[:1]
         is_old_node = self.backup is not None and set(own_ca) & set(self.backup.fingerprint.authorities)
@@ -165,7 +165,7 @@ class Situation:
         ]
         found.sort(
             key=lambda pair: (
-                not (pair[0].quorum.value and pair[0].quorum.value.quorate),
+                not (pair[0].quorum.or_none and pair[0].quorum.value.quorate),
                 not is_running_member(pair[0]),
                 -(pair[1].config_version or 0),
             )
@@ -218,7 +218,7 @@ class Situation:
         """
         if self.mode is not Mode.REBUILD and (self.mode is not Mode.JOIN or self.has_quorum):
             return {}
-        status = self.source.quorum.value if self.source else None
+        status = self.source.quorum.or_none if self.source else None
         present = {member.nodeid for member in status.members} if status else set()
         entries = [entry for entry in (self.conf.nodes if self.conf else ()) if entry.nodeid not in present]
         names = [entry.name or str(entry.nodeid) for entry in entries]
@@ -259,7 +259,7 @@ class Situation:
         if self.source is None:
             paths = guest_configs(self.backup.pve_files if self.backup else {})
             return {vmid: (path.split("/")[1], "lxc" if "/lxc/" in path else "qemu") for vmid, path in paths.items()}
-        owned = self.source.guests_owned.value
+        owned = self.source.guests_owned.or_none
         if owned is None:
             raise Refused(
                 f"the list of guests could not be read on {self.source.name}", hint=suggest(f"{PROGRAM} cluster.status")
@@ -279,7 +279,7 @@ class Situation:
     @cached_property
     def has_quorum(self) -> bool:
         """Whether the /etc/pve that applies is writable now."""
-        state = self.source.pmxcfs.value if self.source else None
+        state = self.source.pmxcfs.or_none if self.source else None
         return state is not None and state.writable
 
     @cached_property
@@ -289,7 +289,7 @@ class Situation:
             return self.mode is Mode.FINISH and self.has_quorum
         if self.has_quorum or self.conf is None:
             return True
-        status = self.source.quorum.value if self.source else None
+        status = self.source.quorum.or_none if self.source else None
         own = sum(entry.votes for entry in self.conf.nodes if entry.name == self.node.pve_name)
         total = sum(entry.votes for entry in self.conf.nodes) + ((self.conf.qdevice and self.conf.qdevice.votes) or 0)
         return own + (status.total_votes if status else 0) > total // 2
@@ -297,4 +297,4 @@ class Situation:
 
 def is_running_member(node: NodeFacts) -> bool:
     """Check that corosync and pmxcfs respond on *node*, so that it can pass its /etc/pve on."""
-    return node.quorum.value is not None and node.conf_cluster_file.value is not None
+    return node.quorum.is_read and node.conf_cluster_file.is_read

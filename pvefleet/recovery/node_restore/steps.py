@@ -89,7 +89,7 @@ def is_old_node_absent(facts: ClusterFacts, *, node: str) -> Verdict:
 def is_source_unchanged(facts: ClusterFacts, *, source: str, fingerprint: str) -> Verdict:
     """Check that the member still runs with the corosync.conf and authkey that the node gets."""
     member = facts.node(source)
-    if member.quorum.value is None or member.conf_cluster_file.value is None:
+    if not member.quorum.is_read or not member.conf_cluster_file.is_read:
         return unmet(f"corosync or pmxcfs on {source} does not respond")
     if identity_of(member) != fingerprint:
         return failed_permanently(
@@ -124,7 +124,7 @@ def has_addresses(facts: ClusterFacts, *, node: str, addresses: Sequence[str]) -
 def is_running_with_cluster(facts: ClusterFacts, *, node: str, source: str, is_clustered: bool) -> Verdict:
     """Check that pmxcfs runs on *node* and, if it joins *source*, that it has adopted that member's /etc/pve."""
     host = facts.node(node)
-    if host.guests_owned.value is None or (is_clustered and host.quorum.value is None):
+    if not host.guests_owned.is_read or (is_clustered and not host.quorum.is_read):
         return unmet(f"pmxcfs or corosync is not running on {node} yet")
     if not source:
         return MET
@@ -136,7 +136,7 @@ def is_running_with_cluster(facts: ClusterFacts, *, node: str, source: str, is_c
 
 def has_guests(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that these guests exist, on whichever node."""
-    owned = facts.node(node).guests_owned.value
+    owned = facts.node(node).guests_owned.or_none
     missing = sorted(set(vmids) - {guest.vmid for guest in (owned.guests if owned else ())})
     return unmet(f"the cluster does not have {format_vmids(missing)}") if missing else MET
 
@@ -150,7 +150,7 @@ def are_disks_verified(facts: ClusterFacts, *, guest: PlacedGuest, accepted_doub
 
 
 def _stays_held(facts: ClusterFacts, *, guest: PlacedGuest, verified: Check) -> Verdict:
-    held = facts.node(guest.node)[HELD_GUESTS].value
+    held = facts.node(guest.node)[HELD_GUESTS].or_none
     if held is not None and guest.vmid not in held:
         return Verdict(True, "it is not held")
     verdict = verified(facts)

@@ -137,4 +137,4 @@ def test_the_journal_is_searched_only_if_the_lrm_status_is_outdated(
 def test_an_unreadable_journal_is_unknown_but_a_search_without_a_match_is_not(
     tmp_path: Path, journalctl: str, expected: str | None
 ) -> None:
-    assert read_source(tmp_path, journalctl, is_outdated=True).value == expected
+    assert read_source(tmp_path, journalctl, is_outdated=True).or_none == expected

@@ -131,7 +131,7 @@ def answers(node: Path, section: Section, list_seconds: int = 20) -> PollAnswers
 
 def listing(node: Path, section: Section = BACKUP_LIST, list_seconds: int = 20) -> BackupStorages:
     parsed = (BACKUPS if section is BACKUPS else BACKUP_LIST).parse(answers(node, section, list_seconds))
-    assert parsed.value is not None, parsed
+    assert parsed.or_none is not None, parsed
     return parsed.value
 
 

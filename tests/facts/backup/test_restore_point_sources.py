@@ -85,7 +85,7 @@ def answers(node: Path, source: Source, timeouts: dict[int, int]) -> PollAnswers
 
 def listings(node: Path, seconds: int = 40, section: Section = RESTORE_POINTS) -> dict[str, StorageListing]:
     parsed = RESTORE_POINTS.parse(answers(node, section.sources[0], {40: seconds, SERVER_LIST_SECONDS: seconds}))
-    assert parsed.value is not None, parsed
+    assert parsed.or_none is not None, parsed
     assert parsed.value.disabled == ("usb",)
     assert parsed.value.delegated == ()
     return {listing.storage: listing for listing in parsed.value.listings}

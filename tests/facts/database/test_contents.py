@@ -33,7 +33,7 @@ def test_pmxcfs_database_facts_have_the_overall_and_per_file_versions_but_no_con
     (database, stdout) = read_database(tmp_path)
     store.close()
 
-    assert database.value is not None, database.problem
+    assert database.or_none is not None, database.problem
     assert database.value.last == LastWrite(18, 0)
     assert set(database.value.files) == {
         "storage.cfg",

@@ -80,7 +80,7 @@ class FakeNode:
 
     def files(self, *replacements: Source) -> ConfigFiles:
         found = self.facts(*replacements).files
-        assert found.value is not None, found.problem
+        assert found.or_none is not None, found.problem
         return found.value
 
 
@@ -323,7 +323,7 @@ def test_guest_facts_list_only_unfinished_tasks_whose_process_is_still_running(h
 
     tasks = host.facts().tasks
 
-    assert tasks.value is not None, tasks.problem
+    assert tasks.or_none is not None, tasks.problem
     assert [(task.upid.type, task.upid.id, task.upid.pid) for task in tasks.value] == [("qmsnapshot", "100", pid)]
 
 
@@ -403,4 +403,4 @@ def test_guest_locks_are_unknown_if_a_config_was_replaced_while_it_was_read(host
 
     answers = host.answers(*guest_configs.SOURCES)
 
-    assert guest_marks.parse_guest_marks(answers).guests.value is None
+    assert guest_marks.parse_guest_marks(answers).guests.or_none is None

@@ -220,7 +220,7 @@ def test_local_guest_source_fails_without_pmxcfs_but_guest_processes_are_still_r
     node.local = node.local.with_name("gone")
 
     assert guests.guests_here(node.answers()).kind is ProblemKind.FAILED
-    assert guests.processes(node.answers()).value is not None
+    assert guests.processes(node.answers()).or_none is not None
 
 
 @pytest.mark.parametrize("text", ["garbage\n", "/run/qemu-server/x.pid:1\n", "./qemu-server/100.conf\n"])

@@ -72,7 +72,7 @@ class Node:
         text = json.dumps(program.Probe(slowdown, "/probe", str(self.root)).report())
         assert "secret" not in text
         parsed = parse_machine_states(Answers({"machine-states": Answer(0, text.encode(), b"")}, 0, 0))
-        assert parsed.value is not None
+        assert parsed.or_none is not None
         return parsed.value
 
     def statuses(self, slowdown: float = 5) -> dict[int, str]:

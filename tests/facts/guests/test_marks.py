@@ -126,9 +126,9 @@ def test_quorum_section_replaces_the_base_section_and_runs_only_corosync_quorumt
     world.vm(100, "pve01", "lock: backup\n")
     (first, second) = world.facts(GUEST_MARKS).nodes
 
-    assert first.pmxcfs.value is not None
-    assert first.machine.value is None
-    assert first.marks is not None
-    assert second.marks is not None
-    assert [guest.vmid for guest in first.marks.guests.value or ()] == [100]
-    assert second.marks.guests.value == ()
+    assert first.pmxcfs.or_none is not None
+    assert first.machine.or_none is None
+    assert first.has(GUEST_MARKS)
+    assert second.has(GUEST_MARKS)
+    assert [guest.vmid for guest in first[GUEST_MARKS].guests.value or ()] == [100]
+    assert second[GUEST_MARKS].guests.value == ()

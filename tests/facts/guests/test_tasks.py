@@ -28,7 +28,7 @@ def read_tasks(task_dir: Path) -> tuple[GuestTask, ...]:
     parsed = parse_guest_tasks(
         Answers({source.name: Answer(result.returncode, result.stdout, result.stderr)}, 0.0, 0.0)
     )
-    assert parsed.value is not None, parsed.problem
+    assert parsed.or_none is not None, parsed.problem
     return parsed.value.tasks
 
 

@@ -25,4 +25,4 @@ def test_only_resolved_neighbors_are_read(case: str, expected: dict[str, str]) -
 
 @pytest.mark.parametrize(("status", "output"), [(1, b""), (0, b""), (0, b'[{"lladdr": 1}]'), (0, b"3")])
 def test_a_failed_or_unexpected_listing_is_unknown(status: int, output: bytes) -> None:
-    assert parse_neighbors(answered(status, output)).value is None
+    assert parse_neighbors(answered(status, output)).or_none is None

@@ -38,7 +38,7 @@ def run(pve: Path) -> Answers:
 
 def read_ha_files(pve: Path) -> HaFiles:
     parsed = ha.files(run(pve))
-    assert parsed.value is not None, parsed.problem
+    assert parsed.or_none is not None, parsed.problem
     return parsed.value
 
 
@@ -53,13 +53,13 @@ def test_ha_files_source_returns_all_ha_files_and_the_clock_of_the_node(pve: Pat
 
     assert ha_files.clock > 1_700_000_000
     assert ha_files.present == ("crm_commands", "manager_status", "resources.cfg", "rules.cfg")
-    assert ha_files.resources.value is not None
+    assert ha_files.resources.or_none is not None
     assert [(resource.sid, resource.comment) for resource in ha_files.resources.value] == [("vm:100", "Web – Straße")]
-    assert ha_files.rules.value is not None
+    assert ha_files.rules.or_none is not None
     assert ha_files.rules.value[0].nodes == (("pve01", 2), ("pve02", None))
-    assert ha_files.manager.value is not None
+    assert ha_files.manager.or_none is not None
     assert ha_files.manager.value.master_node == "pve01"
-    assert ha_files.commands.value is not None
+    assert ha_files.commands.or_none is not None
     assert ha_files.commands.value.lines == ("migrate vm:100 pve02",)
     assert ha_files.commands.value.changed_at == pytest.approx(ha_files.clock, abs=60)
     assert [name for name, _ in ha_files.lrms] == ["pve01", "pve02"]
@@ -78,7 +78,7 @@ def test_ha_files_that_the_directory_listing_lacks_are_read_as_empty(pve: Path, 
 
     assert ha_files.present == ()
     assert ha_files.resources.value == ha_files.groups.value == ha_files.rules.value == ()
-    assert ha_files.manager.value is not None
+    assert ha_files.manager.or_none is not None
     assert ha_files.manager.value.master_node is None
     assert ha_files.lrms == ()
     assert (ha_files.options.shutdown_policy, ha_files.options.scheduling) == ("conditional", "basic")
@@ -94,7 +94,7 @@ def test_passwords_of_fence_cfg_do_not_leave_the_node(pve: Path) -> None:
 def test_ha_files_source_fails_if_etc_pve_cannot_be_entered(tmp_path: Path) -> None:
     parsed = ha.files(run(tmp_path / "nothing"))
 
-    assert parsed.value is None
+    assert parsed.or_none is None
     assert parsed.kind is ProblemKind.FAILED
 
 
@@ -131,7 +131,7 @@ def test_ha_files_output_without_a_valid_clock_line_is_reported_as_unparsable(st
 
 
 def collect_ha_facts(world: World, *sections: Section) -> HaFacts:
-    facts = world.facts(HA, *sections).nodes[0].ha
+    facts = world.facts(HA, *sections).nodes[0][HA]
     assert facts is not None
     return facts
 
@@ -160,7 +160,7 @@ def test_states_of_stopped_ha_services_are_parsed_although_systemctl_exits_nonze
     assert (units.watchdog_mux, units.crm, units.lrm) == ("active", "failed", "inactive")
 
     world["pve01"].overrides["ha-units"] = (1, "", "System has not been booted with systemd\n")
-    assert collect_ha_facts(world).units.value is None
+    assert collect_ha_facts(world).units.or_none is None
 
 
 def test_ha_facts_list_running_migrations_but_not_finished_ones() -> None:
@@ -190,7 +190,7 @@ def test_failover_history_is_read_from_the_journal_only_on_request_and_sorted_by
     )
     one_failover = collect_ha_facts(world, HA_HISTORY).failovers
     assert one_failover is not None
-    assert one_failover.value is not None
+    assert one_failover.or_none is not None
     assert [(f.at, f.sid, f.source, f.target) for f in one_failover.value] == [
         (1795232764.5, "vm:104", "pve02", "pve03")
     ]
@@ -209,4 +209,4 @@ def test_failover_history_is_read_from_the_journal_only_on_request_and_sorted_by
 
 
 def test_ha_facts_are_none_if_the_ha_section_was_not_requested() -> None:
-    assert World(1).facts().nodes[0].ha is None
+    assert not World(1).facts().nodes[0].has(HA)

@@ -36,7 +36,7 @@ def read_mentions(pve: Path) -> Mentions:
     result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False)
     assert KEY.encode() not in result.stdout
     parsed = mentions.parse_mentions(answers("mentions", result.returncode, result.stdout))
-    assert parsed.value is not None, parsed.problem
+    assert parsed.or_none is not None, parsed.problem
     return parsed.value
 
 

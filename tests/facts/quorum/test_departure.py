@@ -50,7 +50,7 @@ def test_membership_history_ignores_lines_before_the_last_corosync_start() -> No
     assert parse_journal(again + "700.2 pve02 corosync[77]:   [QUORUM] Members[1]: 2\n").value == (
         make_formation(700.2, {2}),
     )
-    assert parse_journal(again).value is None
+    assert parse_journal(again).or_none is None
 
 
 def test_membership_history_joins_a_member_list_that_continues_on_the_next_line() -> None:
@@ -66,4 +66,4 @@ def test_journal_without_a_membership_line_gives_its_start_as_the_bound_of_the_l
 
 @pytest.mark.parametrize("journal", ["", "-- No entries --\n", "1060.5 pve01 corosync[9]:   [QUORUM] Members[1]: 1\n"])
 def test_membership_history_is_unknown_if_the_journal_is_empty_or_has_a_future_timestamp(journal: str) -> None:
-    assert parse_journal(journal).value is None
+    assert parse_journal(journal).or_none is None

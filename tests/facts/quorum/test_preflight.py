@@ -102,7 +102,7 @@ def test_preflight_reads_an_empty_etc_pve_as_empty_and_a_missing_one_as_unknown(
 
     (node.root / "etc/pve/priv").rmdir()
     (node.root / "etc/pve").rmdir()
-    assert node.facts().files.value is None
+    assert node.facts().files.or_none is None
 
 
 @pytest.mark.slow

@@ -94,9 +94,9 @@ def test_recording_redacts_guest_passwords_and_gives_the_same_guest_list(tmp_pat
 
     facts = cluster_facts.assemble(loaded)
     assert guest_list(facts, parse("@all")) == guest_list(cluster_facts.assemble(raw_facts), parse("@all"))
-    first = facts.nodes[0].guests
+    first = facts.nodes[0][GUEST_CONFIGS]
     assert first is not None
-    assert first.files.value is not None
+    assert first.files.or_none is not None
     confs = {file.vmid: file.conf for file in first.files.value.files}
     assert [conf.get("cipassword") for conf in confs.values() if conf] == ["<redacted-1>", "<redacted-2>", None]
     for kept in (tmp_path / "rec").rglob("guest-configs.out"):

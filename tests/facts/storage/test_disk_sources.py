@@ -47,9 +47,9 @@ def test_zpool_never_runs_for_a_suspended_pool(host: FakeHost) -> None:
     _, details = parse_pool_states(host.run(*POOL_STATES.sources, *POOL_ERRORS.sources))
 
     assert host.calls == ["dmesg ", "zpool status -p rpool", "zpool status -p tank"]
-    assert details.value is not None
+    assert details.or_none is not None
     assert details.value.failed_devices == {"usb": ("/dev/sdx1",)}
-    assert details.value.statuses["rpool"].value is not None
+    assert details.value.statuses["rpool"].or_none is not None
 
 
 def add_disk(host: FakeHost, name: str, bus: str, vendor: str, model: str = "HDD", power: str = "active") -> None:

@@ -31,4 +31,4 @@ def test_only_enabled_local_storages_are_listed_and_an_unmounted_directory_is_un
     listings = LOCAL_VOLUMES.parse(run_sources(replace(source, shell=shell))).value
 
     assert "vm-101-disk-0.raw" in listings.pop("fast").value
-    assert {name: seen.value for name, seen in listings.items()} == {"own": {"vm-100-disk-0.qcow2"}, "usb": None}
+    assert {name: seen.or_none for name, seen in listings.items()} == {"own": {"vm-100-disk-0.qcow2"}, "usb": None}

@@ -78,8 +78,8 @@ def test_zfs_facts_have_the_sizes_of_all_datasets_but_only_the_snapshots_of_gues
 
     facts = node.facts()
 
-    assert facts.datasets.value is not None, facts.datasets.problem
-    assert facts.snapshots.value is not None, facts.snapshots.problem
+    assert facts.datasets.or_none is not None, facts.datasets.problem
+    assert facts.snapshots.or_none is not None, facts.snapshots.problem
     datasets = {dataset.name: dataset for dataset in facts.datasets.value}
     assert (datasets[disk].volume, datasets[disk].volsize) == (True, 4 * GIB)
     assert datasets[disk].used >= 4 * GIB
@@ -141,7 +141,7 @@ def test_zfs_snapshot_listing_that_fails_midway_is_reported_as_a_failure(node: F
 
     facts = node.facts()
 
-    assert (facts.snapshots.value, facts.snapshots.kind) == (None, ProblemKind.FAILED)
+    assert (facts.snapshots.or_none, facts.snapshots.kind) == (None, ProblemKind.FAILED)
 
 
 def test_zfs_snapshot_line_without_a_snapshot_name_is_quoted_in_the_parse_problem() -> None:

@@ -32,7 +32,7 @@ GATED = (
 
 
 def add_imports_everywhere(stage: Stage) -> None:
-    vmids = {100, *(guest_owners(stage.world.facts()) or ())}
+    vmids = {100, *guest_owners(stage.world.facts()).or_else(())}
     for node in stage.world.nodes.values():
         for vmid in vmids:
             add_import(node, vmid)

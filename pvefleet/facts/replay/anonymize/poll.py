@@ -36,7 +36,7 @@ def anonymize_poll(raw_facts: RawFacts, options: RecordedOptions, pseudonyms: Ps
     # HA breaks ties by node name, so the nodes are numbered first and in order.
     node_names = sorted(pve_name for _, pve_name in raw_facts.nodes)
     mask(" ".join(node_names))
-    resolved = (reading.answers.read("names", "getent", str.split).value or () for reading in readings)
+    resolved = (reading.answers.read("names", "getent", str.split).or_else(()) for reading in readings)
     hosts = set(node_names).union(*resolved)
     masker, redactor = SourceMasker(pseudonyms, hosts, datetime.fromisoformat(raw_facts.taken_at)), Redactor()
     left_out: set[str] = set()
