@@ -7,13 +7,15 @@ from pvefleet.core.failure import ObjectKind
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.rescue import FAIL_OVER
 
+FIND_CAUSE = pvefleet_step("", "pvefleet node.why {subject}", condition="To find the cause")
+
 NODE_DOWN = Kind(
     "NOD-E-0001",
     "node is down",
     "The node is unreachable on all its addresses and is not in the corosync membership of any reachable node. Its "
     "guests are not running unless HA has recovered them.",
     FAIL_OVER,
-    pvefleet_step("", "pvefleet node.why {subject}", condition="To find the cause"),
+    FIND_CAUSE,
 )
 
 UNREACHABLE_BUT_MEMBER = Kind(

@@ -8,15 +8,16 @@ from functools import partial
 from typing import Any
 
 from pvefleet.cluster.nodes.health import unread_source_findings
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.cluster.verdict import MET, Blocker, Verdict, unmet
+from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
 from pvefleet.diagnosis.boot_check import checks
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.steps import OnResume, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
 
 READS = checks.READS
@@ -28,36 +29,55 @@ def findings(facts: ClusterFacts, nodes: Collection[str]) -> Iterator[Finding]:
 
     The guests are left out, because a reboot by pvefleet brings them back.
     """
-    for node in (member for member in facts.responding_nodes if member.name in nodes):
-        outcomes = checks.boot_checks(facts, node)
-        yield from checks.findings_of(outcomes)
-        unread = checks.unread_of(outcomes)
-        if timed_out := [seen for seen in unread if seen.kind is ProblemKind.TIMED_OUT]:
-            message = f"the boot check of {node.name} depends on {timed_out[0].source}, which timed out"
-            yield REQUIRED_SOURCE_UNREAD.finding(f"boot/{node.name}", message)
-        failed = unread_source_findings(node, (seen for seen in unread if seen not in timed_out))
-        yield from (replace(finding, severity=Severity.WARNING, acceptable=False) for finding in failed)
+    for node in facts.responding_nodes:
+        if node.name in nodes:
+            outcomes = checks.boot_checks(facts, node)
+            yield from checks.findings_of(outcomes)
+            yield from _unread_findings(node, checks.unread_of(outcomes))
+
+
+def _unread_findings(node: NodeFacts, unread: Sequence[Seen[Any]]) -> Iterator[Finding]:
+    """Yield one blocking finding if any source has timed out, and a warning for each source that has failed."""
+    timed_out = [seen for seen in unread if seen.kind is ProblemKind.TIMED_OUT]
+    failed = [seen for seen in unread if seen.kind is not ProblemKind.TIMED_OUT]
+    if timed_out:
+        message = f"the boot check of {node.name} depends on {timed_out[0].source}, which timed out"
+        yield REQUIRED_SOURCE_UNREAD.finding(f"boot/{node.name}", message)
+    for finding in unread_source_findings(node, failed):
+        yield replace(finding, severity=Severity.WARNING, acceptable=False)
 
 
 def has_no_known_boot_failure(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the next boot of *node* has no certain failure that the operator has not accepted."""
-    if not any(member.name == node and member.sections >= READS for member in facts.responding_nodes):
+    polled = facts.responding_node(node)
+    if polled is None or not polled.sections >= READS:
         return unmet(f"the boot configuration of {node} could not be read")
-    blocking = {
-        key: finding
-        for finding in findings(facts, (node,))
-        if finding.acceptable and (key := f"{finding.code}:{finding.subject}") not in accepted
-    }
+    blocking = _blocking_findings(facts, node, accepted)
     if not blocking:
         return MET
-    options = " ".join(map(accept_option, blocking))
-    why = (
-        f"{'; '.join(finding.message for finding in blocking.values())}. "
-        f"Apply the fixes that {PROGRAM} node.check-boot {node} shows and resume the run, "
-        f"or add {options} to run.resume"
+    why = "; ".join(finding.message for finding in blocking.values())
+    blocker = Blocker(find_fix=partial(_fix, node=node, risks=tuple(blocking)))
+    # A timeout may clear while the gate waits.
+    is_certain = any(finding.severity is Severity.CRITICAL for finding in blocking.values())
+    return Verdict(False, why, final=is_certain, blocker=blocker)
+
+
+def _blocking_findings(facts: ClusterFacts, node: str, accepted: Sequence[str]) -> dict[str, Finding]:
+    """Return the findings that stop a reboot of *node*, by their ``CODE:SUBJECT``."""
+    blocking = {}
+    for finding in findings(facts, (node,)):
+        risk = f"{finding.code}:{finding.subject}"
+        if finding.acceptable and risk not in accepted:
+            blocking[risk] = finding
+    return blocking
+
+
+def _fix(_facts: ClusterFacts, *, node: str, risks: Sequence[str]) -> Fix:
+    options = " ".join(map(accept_option, risks))
+    return (
+        manual_step(f"add {options} to run.resume", condition=f"To reboot {node} without a fix"),
+        pvefleet_step(f"Show the fixes for the next boot of {node}", f"{PROGRAM} node.check-boot {node}"),
     )
-    certain = any(finding.severity is Severity.CRITICAL for finding in blocking.values())
-    return failed_permanently(why) if certain else unmet(why)
 
 
 def check_step(node: str, accepted: Sequence[str]) -> VerificationStep:
@@ -82,7 +102,9 @@ def _remaining_risks(facts: ClusterFacts, *, node: str) -> str:
 
 def problems_after_upgrade(outcome: Outcome[Any], nodes: Collection[str]) -> Iterator[tuple[str, Finding]]:
     """Yield each failure and risk of the next boot of *nodes*, with its node."""
-    if outcome.observe and not outcome.reverted:
-        for node in sorted(nodes):
-            found = findings(outcome.observe(READS), (node,))
-            yield from ((node, finding) for finding in found if finding.severity is not Severity.INFO)
+    if outcome.observe is None or outcome.reverted:
+        return
+    for node in sorted(nodes):
+        for finding in findings(outcome.observe(READS), (node,)):
+            if finding.severity is not Severity.INFO:
+                yield node, finding

@@ -76,9 +76,9 @@ class Series:
 
         A snapshot is never in the series if a line of its description starts with ``keep``.
         """
-        matches = self.has_name(snapshot.name)
-        lines = snapshot.description.splitlines() if matches else ()
-        return matches and not any(line.strip().lower().startswith("keep") for line in lines)
+        if not self.has_name(snapshot.name):
+            return False
+        return not any(line.strip().lower().startswith("keep") for line in snapshot.description.splitlines())
 
 
 def snapshots_outside(series: Series, guest: Guest) -> list[str]:
@@ -106,37 +106,54 @@ def snapshots_to_prune(
     if guest.conf is None or clock is None:
         return ()
     snapshots = [snapshot for snapshot, _, _ in walk_snapshot_tree(guest.conf)]
-    complete: list[GuestSnapshot] = []
-    dated: list[DatedSnapshot] = []
-    half_deleted: list[str] = []
-    newest = 0
+    # An incomplete or partly deleted snapshot cannot be rolled back to, so it counts toward no rule.
+    complete = [snapshot for snapshot in snapshots if is_restore_point(guest.type, snapshot)]
+    # Nor does a snapshot from the future, which was taken while a clock was wrong.
+    usable = [snapshot for snapshot in complete if _time_of(snapshot) <= clock.future]
+    dated, newest_other = _split_by_series(usable, series)
+
+    is_coming = bool(coming) and all(snapshot.name != coming for snapshot in snapshots)
+    if is_coming:
+        times = [int(clock.node_time), *(snapshot.at for snapshot in dated)]
+        dated.append(DatedSnapshot(coming, max(times)))
+    zone = cluster_time_zone(facts)
+    expired = expired_snapshots(dated, keep, now=clock.age_reference, zone=zone, newest=newest_other)
+
+    if expired and not is_coming:
+        protected = (_last_usable(facts, guest, usable), guest.conf.get("parent"))
+        expired = tuple(name for name in expired if name not in protected)
+    half_deleted = [
+        snapshot.name
+        for snapshot in snapshots
+        if _is_interrupted_prune(guest.type, snapshot, series, keep, now=clock.age_reference)
+    ]
+    return (*half_deleted, *expired)
+
+
+def _time_of(snapshot: GuestSnapshot) -> int:
+    """Return when the snapshot was taken; 0 if that is unknown."""
+    return snapshot.snaptime or 0
+
+
+def _split_by_series(snapshots: Iterable[GuestSnapshot], series: Series) -> tuple[list[DatedSnapshot], int]:
+    """Return the snapshots to which the rules apply, and the time of the newest other snapshot."""
+    dated, newest_other = [], 0
     for snapshot in snapshots:
-        # An incomplete or partly deleted snapshot cannot be rolled back to, so it counts toward no rule.
-        if (
-            snapshot.snapstate not in (None, _HALF_DELETED)
-            or snapshot_origin(guest.type, snapshot.name) not in _PRUNABLE_ORIGINS
-        ):
-            continue
-        in_series = series.has(snapshot)
-        if snapshot.snapstate is None:
-            if (snapshot.snaptime or 0) > clock.future:
-                continue
-            complete.append(snapshot)
-            # No rule applies to a snapshot without a time, because its age is unknown.
-            if in_series and snapshot.snaptime is not None:
-                dated.append(DatedSnapshot(snapshot.name, snapshot.snaptime))
-            else:
-                newest = max(newest, snapshot.snaptime or 0)
-        elif in_series and (
-            keep.older_than is None or (snapshot.snaptime or 0) < clock.age_reference - keep.older_than
-        ):
-            half_deleted.append(snapshot.name)
-    is_next = bool(coming) and all(snapshot.name != coming for snapshot in snapshots)
-    if is_next:
-        dated.append(DatedSnapshot(coming, max([int(clock.node_time), *(snapshot.at for snapshot in dated)])))
-    expired = expired_snapshots(dated, keep, now=clock.age_reference, zone=cluster_time_zone(facts), newest=newest)
-    spared = () if is_next or not expired else (_last_usable(facts, guest, complete), guest.conf.get("parent"))
-    return (*half_deleted, *(name for name in expired if name not in spared))
+        # No rule applies to a snapshot without a time, because its age is unknown.
+        if series.has(snapshot) and snapshot.snaptime is not None:
+            dated.append(DatedSnapshot(snapshot.name, snapshot.snaptime))
+        else:
+            newest_other = max(newest_other, _time_of(snapshot))
+    return dated, newest_other
+
+
+def _is_interrupted_prune(guest_type: str, snapshot: GuestSnapshot, series: Series, keep: Keep, *, now: float) -> bool:
+    """Return whether the snapshot is partly deleted, and this prune could have selected it."""
+    if snapshot.snapstate != _HALF_DELETED or not series.has(snapshot):
+        return False
+    if snapshot_origin(guest_type, snapshot.name) not in _PRUNABLE_ORIGINS:
+        return False
+    return keep.older_than is None or _time_of(snapshot) < now - keep.older_than
 
 
 def is_restore_point(guest_type: str, snapshot: GuestSnapshot) -> bool:
@@ -146,10 +163,10 @@ def is_restore_point(guest_type: str, snapshot: GuestSnapshot) -> bool:
 
 def _last_usable(facts: ClusterFacts, guest: Guest, complete: Sequence[GuestSnapshot]) -> str:
     """Return the newest snapshot that all disks have. After a failover to an older replica, the latest are missing."""
-    newest_first = sorted(complete, key=lambda snapshot: snapshot.snaptime or 0, reverse=True)
-    return next(
-        (snapshot.name for snapshot in newest_first if not datasets_without_snapshot(facts, guest, snapshot)), ""
-    )
+    for snapshot in sorted(complete, key=_time_of, reverse=True):
+        if not datasets_without_snapshot(facts, guest, snapshot):
+            return snapshot.name
+    return ""
 
 
 def cluster_time_zone(facts: ClusterFacts) -> tzinfo:
@@ -161,14 +178,19 @@ def cluster_time_zone(facts: ClusterFacts) -> tzinfo:
 def snapshots_needing_force(facts: ClusterFacts, guest: Guest, names: Iterable[str]) -> Mapping[str, tuple[Kind, str]]:
     """Return those of the snapshots *names* that need a forced deletion, each with the finding kind and the reason."""
     # Cached, because both the findings and the premise need this.
-    cache, key = _force_cache(facts), (guest.vmid, tuple(names))
-    if key not in cache:
-        by_name = {snapshot.name: snapshot for snapshot in guest.conf.snapshots} if guest.conf else {}
-        selected = [by_name[name] for name in key[1] if name in by_name]
-        complete = snapshots_on_all_disks(facts, guest, selected)
-        found = ((snapshot.name, _force_reason(facts, guest, snapshot, complete)) for snapshot in selected)
-        cache[key] = {name: reason for name, reason in found if reason}
-    return cache[key]
+    cache, wanted = _force_cache(facts), tuple(names)
+    key = (guest.vmid, wanted)
+    if key in cache:
+        return cache[key]
+    by_name = {snapshot.name: snapshot for snapshot in guest.conf.snapshots} if guest.conf else {}
+    selected = [by_name[name] for name in wanted if name in by_name]
+    complete = snapshots_on_all_disks(facts, guest, selected)
+    reasons = {}
+    for snapshot in selected:
+        if reason := _force_reason(facts, guest, snapshot, complete):
+            reasons[snapshot.name] = reason
+    cache[key] = reasons
+    return reasons
 
 
 @cached_per_facts
@@ -217,20 +239,20 @@ def removal_findings(
             yield GUEST_WITHOUT_DISKS.finding(str(guest.vmid), message)
         for name, (kind, reason) in snapshots_needing_force(facts, guest, names).items():
             yield kind.finding(f"{guest.vmid}/{name}", reason)
-        for place in jobs_to_run_first(facts, guest) if names and not blockers.unknown else ():
-            stuck = why_job_cannot_run(facts, place)
-            if stuck:
-                message = f"snapshots of guest {guest.vmid} can be deleted only after replication, but {stuck.message}"
-                yield REPLICATION_BLOCKS_DELETION.finding(place.job, message)
-            elif failure := last_failure(replication_view(facts), place):
-                message = (
-                    f"snapshots of guest {guest.vmid} can be deleted only after replication, but job {place.job} fails"
-                )
-                yield REPLICATION_BLOCKS_DELETION.finding(place.job, message, (failure,))
-            else:
-                yield REPLICATION_RUNS_FIRST.finding(
-                    place.job, f"replication job {place.job} will be run before the snapshots are deleted"
-                )
+        if names and not blockers.unknown:
+            for place in jobs_to_run_first(facts, guest):
+                yield _replication_finding(facts, guest, place)
+
+
+def _replication_finding(facts: ClusterFacts, guest: Guest, place: JobPlace) -> Finding:
+    """Return the finding for a job that must run before the guest's snapshots can be deleted."""
+    requirement = f"snapshots of guest {guest.vmid} can be deleted only after replication"
+    if obstacle := why_job_cannot_run(facts, place):
+        return REPLICATION_BLOCKS_DELETION.finding(place.job, f"{requirement}, but {obstacle.message}")
+    if failure := last_failure(replication_view(facts), place):
+        return REPLICATION_BLOCKS_DELETION.finding(place.job, f"{requirement}, but job {place.job} fails", (failure,))
+    message = f"replication job {place.job} will be run before the snapshots are deleted"
+    return REPLICATION_RUNS_FIRST.finding(place.job, message)
 
 
 def _unchecked_findings(facts: ClusterFacts, deletions: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 
 from pvefleet.core.finding import Finding
 from pvefleet.findings import ceph, certificates, guests, ha, health, links, node, output, pmxcfs, quorum, replication
@@ -31,30 +32,13 @@ _RANKS: Mapping[str, int] = {code: rank for rank, code in enumerate((*_OUTAGES, 
 """The faults that make a node unusable or unreadable. Each explains only those after it, so there is no cycle."""
 
 _UNREAD = (output.SOURCE_UNREAD, guests.GUEST_CONFS_UNREAD, replication.JOB_FROM_UNLISTED_NODE)
-_ON_NODE = (
-    *("HAV", "PMX", "REP", "QDV", "LNK", "CEP", "SVC", "SNP", "GST-W", *_UNREAD, STORAGE_NOT_ONLINE),
-    *(certificates.CERTIFICATE_MISSING, certificates.NO_CERTIFICATE_SERVED, health.NTP_NOT_SYNCHRONIZED),
-)
-"""Code prefixes of the findings that an outage causes if they concern the same node."""
-_WITHOUT_QUORUM = ("HAV", "PMX-W", "REP", "QDV", guests.GUEST_CONFS_DIFFER, ceph.NO_MONITOR_QUORUM, *_UNREAD)
+"""The findings about something that could not be read."""
 _LESS_CAPACITY = (
     *(ha.RULE_VIOLATED, ha.RULE_WITHOUT_NODE, ha.NODE_WOULD_RUN_OUT_OF_MEMORY, ha.GUEST_BOUND_TO_ITS_NODE),
     *(ha.RULE_MOVES_GUEST_TO_UNFIT_NODE, replication.HA_NODE_WITHOUT_REPLICA),
 )
-_ANYWHERE = (
-    *_LESS_CAPACITY,
-    ceph.OSDS_DOWN_WITH_NODE,
-    guests.GUEST_CONFS_DIFFER,
-    links.RETRANSMITS,
-    BACKUP_RPO_UNKNOWN,
-)
-_DURING_FAILOVER = (ha.NO_CRM_MASTER, ha.CRM_COMMANDS_NOT_PROCESSED, quorum.RING_IDS_DIFFER)
+"""The findings that only mean that the cluster has one node fewer."""
 _FAILOVER_SECONDS = 300.0
-_NEEDS_OWN_ACTION = (
-    *(ha.FENCING_OVERDUE, ha.HA_GUEST_IN_ERROR),
-    *(replication.POWER_ON_OVERWRITES_DATA, replication.ONLY_REPLICAS_REMAIN),
-)
-"""An outage may trigger these, but they mean that recovery has failed or that data is at risk."""
 
 _HUNG_STORAGE = (GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG)
 """These make every source time out that lists the storages, and stall tasks."""
@@ -71,6 +55,29 @@ _SAME_SUBJECT: Mapping[str, tuple[str, ...]] = {
 }
 """For each code, the codes that replace or cause it on the same subject."""
 CAUSE_CODES = frozenset((*_RANKS, *_HUNG_STORAGE, links.LINK_DOWN, ha.IN_MAINTENANCE)).union(*_SAME_SUBJECT.values())
+
+
+class _Area(StrEnum):
+    """The first part of a finding code, for the areas whose findings an outage causes."""
+
+    CEPH = "CEP"
+    GUESTS = "GST"
+    HA = "HAV"
+    LINKS = "LNK"
+    PMXCFS = "PMX"
+    QDEVICE = "QDV"
+    REPLICATION = "REP"
+    SERVICES = "SVC"
+    SNAPSHOTS = "SNP"
+
+
+def _area_of(code: str) -> str:
+    return code.partition("-")[0]
+
+
+def _is_warning_code(code: str) -> bool:
+    """Check the severity that the code states. A finding itself may have another severity."""
+    return code.split("-")[1] == "W"
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +98,8 @@ class Located:
 
     def is_about(self, names: Collection[str]) -> bool:
         """Check that a fault of the nodes in *names* is enough to cause the finding."""
-        if self.finding.code.startswith(("LNK", "REP")):
+        if _area_of(self.finding.code) in (_Area.LINKS, _Area.REPLICATION):
+            # Either end breaks a link or a replication job.
             return not self.nodes.isdisjoint(names)
         return bool(self.nodes) and self.nodes.issubset(names)
 
@@ -107,22 +115,79 @@ def explains(cause: Located, effect: Located, *, cause_age: float) -> bool:
         return code in (output.SOURCE_UNREAD, TASK_STALLED) and effect.is_about(cause.nodes)
     if cause_code == links.LINK_DOWN:
         return is_logged_after(cause, effect)
-    if cause_code not in _RANKS or code in _NEEDS_OWN_ACTION:
+    if cause_code not in _RANKS or _needs_own_action(code):
         return False
+    if code in _RANKS:
+        return _explains_node_fault(cause, effect)
+    if cause_code in _OUTAGES:
+        return _outage_explains(cause, effect, cause_age)
+    # The node is running, but is overloaded or refuses the login.
+    return code in _UNREAD and effect.is_about(cause.nodes)
+
+
+def _needs_own_action(code: str) -> bool:
+    """Check for a finding that an outage may trigger, but that means that recovery has failed or data is at risk."""
+    recovery_has_failed = code in (ha.FENCING_OVERDUE, ha.HA_GUEST_IN_ERROR)
+    return recovery_has_failed or code in (replication.POWER_ON_OVERWRITES_DATA, replication.ONLY_REPLICAS_REMAIN)
+
+
+def _explains_node_fault(cause: Located, effect: Located) -> bool:
+    """Decide between two faults that make a node unusable or unreadable."""
+    cause_code, code = cause.finding.code, effect.finding.code
     if cause_code in _CUT_OFF and code in (quorum.QUORUM_LOST, node.NODE_STATE_UNKNOWN):
         # The cut-off node's own view is that all other nodes are missing.
         return effect.is_about(cause.nodes) or effect.nodes.isdisjoint(cause.nodes)
-    if code in _RANKS:
-        is_split = code == quorum.CLUSTER_PARTITIONED
-        return _RANKS[cause_code] < _RANKS[code] and (is_split or effect.is_about(cause.nodes))
-    if cause_code not in _OUTAGES:
-        return code in _UNREAD and effect.is_about(cause.nodes)
-    return (
-        (code.startswith(_ON_NODE) and effect.is_about(cause.nodes))
-        or (cause_code == quorum.QUORUM_LOST and code.startswith(_WITHOUT_QUORUM))
-        or code in _ANYWHERE
-        or (code in _DURING_FAILOVER and cause_age < _FAILOVER_SECONDS)
-    )
+    if _RANKS[cause_code] >= _RANKS[code]:
+        return False
+    return code == quorum.CLUSTER_PARTITIONED or effect.is_about(cause.nodes)
+
+
+def _outage_explains(cause: Located, effect: Located, cause_age: float) -> bool:
+    code = effect.finding.code
+    if _follows_outage_of_its_node(effect.finding) and effect.is_about(cause.nodes):
+        return True
+    if cause.finding.code == quorum.QUORUM_LOST and _follows_lost_quorum(effect.finding):
+        return True
+    if code in (ha.NO_CRM_MASTER, ha.CRM_COMMANDS_NOT_PROCESSED, quorum.RING_IDS_DIFFER):
+        # These are normal while the remaining nodes take over.
+        return cause_age < _FAILOVER_SECONDS
+    return _follows_any_outage(code)
+
+
+def _follows_outage_of_its_node(finding: Finding) -> bool:
+    area = _area_of(finding.code)
+    if area in (
+        _Area.HA,
+        _Area.PMXCFS,
+        _Area.REPLICATION,
+        _Area.QDEVICE,
+        _Area.LINKS,
+        _Area.CEPH,
+        _Area.SERVICES,
+        _Area.SNAPSHOTS,
+    ):
+        return True
+    if area == _Area.GUESTS and _is_warning_code(finding.code):
+        return True
+    if finding.code in (certificates.CERTIFICATE_MISSING, certificates.NO_CERTIFICATE_SERVED):
+        return True
+    return finding.code in (*_UNREAD, STORAGE_NOT_ONLINE, health.NTP_NOT_SYNCHRONIZED)
+
+
+def _follows_lost_quorum(finding: Finding) -> bool:
+    area = _area_of(finding.code)
+    if area in (_Area.HA, _Area.REPLICATION, _Area.QDEVICE):
+        return True
+    if area == _Area.PMXCFS and _is_warning_code(finding.code):
+        return True
+    return finding.code in (*_UNREAD, guests.GUEST_CONFS_DIFFER, ceph.NO_MONITOR_QUORUM)
+
+
+def _follows_any_outage(code: str) -> bool:
+    """Check for a finding that the outage of one node causes on other nodes, or for the whole cluster."""
+    if code in _LESS_CAPACITY:
+        return True
+    return code in (ceph.OSDS_DOWN_WITH_NODE, guests.GUEST_CONFS_DIFFER, links.RETRANSMITS, BACKUP_RPO_UNKNOWN)
 
 
 def is_unknown_given(located: Located, present: Iterable[Located]) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from pvefleet.cluster.advice_facts import with_advice_facts
@@ -17,6 +17,7 @@ from pvefleet.core.inventory import Endpoint
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.config import REMOVE_FROM_INVENTORY
 from pvefleet.findings.node import (
+    FIND_CAUSE,
     GATEWAY_FAILED,
     HOST_KEY_CHANGED,
     HOST_KEY_UNTRUSTED,
@@ -31,6 +32,7 @@ from pvefleet.findings.node import (
     RESPONSE_INCOMPLETE,
     UNREACHABLE_BUT_MEMBER,
 )
+from pvefleet.findings.rescue import FAIL_OVER
 
 _BY_REASON = {
     UnreachableReason.HOST_KEY_CHANGED: (HOST_KEY_CHANGED, "the SSH host key of {name} differs from the trusted key"),
@@ -42,7 +44,6 @@ _BY_REASON = {
     UnreachableReason.GATEWAY: (GATEWAY_FAILED, "the connection to the SSH gateway of {name} failed"),
 }
 
-_FAIL_OVER, _FIND_CAUSE = NODE_DOWN.fix
 _CHECK_THE_NODE = manual_step("Check the console, BMC and power supply of {subject}")
 _THEN_CONFIRM = pvefleet_step("Then confirm that the node is down", "pvefleet node.evidence {subject}")
 _POWER_ON_NOW = manual_step("power it on", condition="If {subject} is off and can be started now")
@@ -52,7 +53,7 @@ _REMOVE = pvefleet_step(
     "pvefleet cluster.remove {subject} --dead",
     condition="If {subject} is permanently lost",
 )
-_FAIL_OVER_WITHOUT_HA = replace(_FAIL_OVER, text="fail over those of its guests that are not HA resources")
+_FAIL_OVER_WITHOUT_HA = replace(FAIL_OVER, text="fail over those of its guests that are not HA resources")
 _LEAVE_TO_HA = remark("All its guests are HA resources, so do not start them manually")
 _WAIT_FOR_HA = pvefleet_step("Wait until HA has recovered them", "pvefleet cluster.status --watch 10")
 _CHECK_HA = pvefleet_step("Check their recovery", "pvefleet ha.status")
@@ -111,17 +112,8 @@ def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError,
         message = f"a bug in pvefleet prevented it from processing the response from {node.name}"
         return PROCESSING_FAILED.finding(node.name, message, [error.message])
     seen_by = membership.seen_by(node.name)
-    evidence = [error.message]
-    if isinstance(error, Unreachable) and error.tried and not _lists_addresses(error):
-        evidence.append("addresses tried: " + ", ".join(error.tried))
-    if seen_by:
-        evidence.append("in the corosync membership of " + ", ".join(seen_by))
-    elif membership.partitions:
-        viewers = ", ".join(name for part in membership.partitions for name in part.viewers)
-        evidence.append(f"not in the corosync membership of {viewers}")
     guests = _guests_of(facts, node)
-    if guests:
-        evidence.append(f"guests on {node.name}: {', '.join(f'{vmid} ({kind})' for vmid, kind in guests.items())}")
+    evidence = _evidence(node, error, membership, guests)
     if not isinstance(error, Unreachable):
         return RESPONSE_INCOMPLETE.finding(node.name, f"the response from {node.name} was incomplete", evidence)
     if error.reason in _BY_REASON:
@@ -129,7 +121,8 @@ def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError,
         return code.finding(node.name, message.format(name=node.name), evidence)
     if seen_by:
         message = f"{node.name} is unreachable over SSH, but other nodes see it as a corosync member"
-        fix: Fix = _START_SSHD if error.reason is UnreachableReason.REFUSED and did_host_respond(error) else ()
+        is_sshd_down = error.reason is UnreachableReason.REFUSED and did_host_respond(error)
+        fix: Fix = _START_SSHD if is_sshd_down else ()
         return UNREACHABLE_BUT_MEMBER.finding(
             node.name, message, evidence, fix=fix, peer=seen_by[0], name=node.pve_name
         )
@@ -146,6 +139,22 @@ def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError,
     message = f"the state of {node.name} is unknown: it is unreachable, and no node reported the corosync membership"
     all_silent = len(facts.nodes) > 1 and not facts.responding_nodes
     return NODE_STATE_UNKNOWN.finding(node.name, message, evidence, fix=_GO_TO_A_CONSOLE if all_silent else ())
+
+
+def _evidence(node: NodeFacts, error: NodeError, membership: Membership, guests: Mapping[int, str]) -> list[str]:
+    """Return the error, the addresses that were tried, the other nodes' view of the node, and its guests."""
+    evidence = [error.message]
+    if isinstance(error, Unreachable) and error.tried and not _lists_addresses(error):
+        evidence.append("addresses tried: " + ", ".join(error.tried))
+    if seen_by := membership.seen_by(node.name):
+        evidence.append("in the corosync membership of " + ", ".join(seen_by))
+    elif membership.partitions:
+        viewers = ", ".join(name for part in membership.partitions for name in part.viewers)
+        evidence.append(f"not in the corosync membership of {viewers}")
+    if guests:
+        labels = ", ".join(f"{vmid} ({kind})" for vmid, kind in guests.items())
+        evidence.append(f"guests on {node.name}: {labels}")
+    return evidence
 
 
 def _lists_addresses(error: Unreachable) -> bool:
@@ -170,22 +179,40 @@ def _node_down_fix(facts: ClusterFacts, membership: Membership, node: NodeFacts,
         return REMOVE_FROM_INVENTORY
     # No guest can be started without quorum. Restoring quorum comes first and has its own finding.
     if not any(part.quorate for part in membership.partitions):
-        return _CHECK_THE_NODE, _THEN_CONFIRM, _FIND_CAUSE
-    recovered_by_ha, protection = _recovered_by_ha(facts), protection_fix(facts, node.name)
-    managed = vmids & (recovered_by_ha or set())
+        return _CHECK_THE_NODE, _THEN_CONFIRM, FIND_CAUSE
+    protection = protection_fix(facts, node.name)
+    # A node that returns to a cluster with lowered votes may overwrite /etc/pve.
+    must_stay_off = bool(protection) or _is_quorum_forced(facts, membership)
+    if not vmids:
+        return _empty_node_fix(protection, must_stay_off=must_stay_off)
+
+    # The failover checks for signs of life, and asks whether the node is off.
+    recovered_by_ha = _recovered_by_ha(facts)
+    if recovered_by_ha is None:
+        return _FAIL_OVER_WITHOUT_HA, *protection, FIND_CAUSE
+    if vmids <= recovered_by_ha:
+        return *_ha_recovery_fix(facts, node.name), *protection, FIND_CAUSE
     # HA may recover a guest while the node boots, and replication would then overwrite the guest's old volumes.
-    is_quorum_forced = _is_quorum_forced(facts, membership)
-    may_power_on = not (managed or is_quorum_forced or protection or (vmids and recovered_by_ha is None))
-    if vmids and vmids == managed:
-        watch = (_WAIT_FOR_HA,) if _is_recovery_under_way(facts, node.name) else ()
-        return _LEAVE_TO_HA, *watch, _CHECK_HA, *protection, _FIND_CAUSE
-    if vmids:
-        # The failover checks for signs of life, and asks whether the node is off.
-        power_on = (_POWER_ON_NOW,) if may_power_on else protection
-        fail_over = _FAIL_OVER_WITHOUT_HA if recovered_by_ha is None else _FAIL_OVER
-        return fail_over, *power_on, _FIND_CAUSE
-    before_removal = (_CHECK_THE_NODE, _POWER_ON_AGAIN) if may_power_on else protection
-    return *(before_removal or (_CHECK_THE_NODE,)), _FIND_CAUSE, _REMOVE
+    has_ha_guests = not vmids.isdisjoint(recovered_by_ha)
+    if must_stay_off or has_ha_guests:
+        return FAIL_OVER, *protection, FIND_CAUSE
+    return FAIL_OVER, _POWER_ON_NOW, FIND_CAUSE
+
+
+def _empty_node_fix(protection: Fix, *, must_stay_off: bool) -> Fix:
+    """Return the fix for a node that is down and owns no guest. *protection* keeps its unreplicated data."""
+    if protection:
+        return *protection, FIND_CAUSE, _REMOVE
+    if must_stay_off:
+        return _CHECK_THE_NODE, FIND_CAUSE, _REMOVE
+    return _CHECK_THE_NODE, _POWER_ON_AGAIN, FIND_CAUSE, _REMOVE
+
+
+def _ha_recovery_fix(facts: ClusterFacts, node: str) -> Fix:
+    """Return the fix for a node whose guests are all recovered by HA."""
+    if _is_recovery_under_way(facts, node):
+        return _LEAVE_TO_HA, _WAIT_FOR_HA, _CHECK_HA
+    return _LEAVE_TO_HA, _CHECK_HA
 
 
 def _is_recovery_under_way(facts: ClusterFacts, node: str) -> bool:

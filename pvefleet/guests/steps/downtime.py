@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -95,26 +95,53 @@ def restart_impact(
 
     *short* is the effect on the guests with little to copy.
     """
-    by_vmid = {guest.vmid: guest for guest in guests}
-    downtimes = {vmid: copies[vmid].downtime if vmid in copies else 0.0 for vmid in by_vmid}
-    known = sorted(((seconds, vmid) for vmid, seconds in downtimes.items() if seconds is not None), reverse=True)
-    long = [(seconds, vmid) for seconds, vmid in known if seconds >= LONG_SECONDS]
     each_way = ", each way" if and_back else ""
-    lines = impact_line(short, (by_vmid[vmid] for _, vmid in known[len(long) :]))
-    for seconds, vmid in long[:_MAX_LONG_LINES]:
-        lines += impact_line(f"down for {copies[vmid].describe_time(seconds)}{each_way}", (by_vmid[vmid],))
-    if others := long[_MAX_LONG_LINES:]:
-        lines += impact_line(
-            f"down for up to about {span(others[0][0])}{each_way}", (by_vmid[vmid] for _, vmid in others)
-        )
-    unknown = (by_vmid[vmid] for vmid, seconds in downtimes.items() if seconds is None)
-    lines += impact_line("down while an unknown amount of data is copied", unknown)
-    if not any(copy.disks or copy.is_incomplete or copy.note for copy in copies.values()):
-        return lines
-    disks, memory = sum(copy.disks for copy in copies.values()), sum(copy.memory for copy in copies.values())
-    parts = [f"{size(amount)} of {what}" for amount, what in ((disks, "disk data"), (memory, "memory")) if amount]
-    parts += ["volumes of unknown size"] if any(copy.is_incomplete for copy in copies.values()) else []
-    return (*lines, f"to copy{each_way}: {', '.join(parts)}")
+    brief: list[Affected] = []
+    unknown: list[Affected] = []
+    long: dict[int, tuple[float, Affected]] = {}
+    for guest in guests:
+        downtime = copies[guest.vmid].downtime if guest.vmid in copies else 0.0
+        if downtime is None:
+            unknown.append(guest)
+        elif downtime < LONG_SECONDS:
+            brief.append(guest)
+        else:
+            long[guest.vmid] = (downtime, guest)
+    return (
+        *impact_line(short, brief),
+        *_long_downtime_lines(long.values(), copies, each_way),
+        *impact_line("down while an unknown amount of data is copied", unknown),
+        *_total_line(copies.values(), each_way),
+    )
+
+
+def _long_downtime_lines(
+    downtimes: Iterable[tuple[float, Affected]], copies: Mapping[int, CopyEstimate], each_way: str
+) -> Iterator[str]:
+    """Yield a line for each of the longest *downtimes*, and one line for all others."""
+    longest_first = sorted(downtimes, key=lambda pair: (pair[0], pair[1].vmid), reverse=True)
+    named, others = longest_first[:_MAX_LONG_LINES], longest_first[_MAX_LONG_LINES:]
+    for seconds, guest in named:
+        yield from impact_line(f"down for {copies[guest.vmid].describe_time(seconds)}{each_way}", (guest,))
+    if others:
+        longest = max(seconds for seconds, _ in others)
+        yield from impact_line(f"down for up to about {span(longest)}{each_way}", (guest for _, guest in others))
+
+
+def _total_line(copies: Collection[CopyEstimate], each_way: str) -> tuple[str, ...]:
+    """Return the line with the amount of data to copy, or no line if only a little memory is copied."""
+    is_incomplete = any(copy.is_incomplete for copy in copies)
+    disks = sum(copy.disks for copy in copies)
+    if not (disks or is_incomplete or any(copy.note for copy in copies)):
+        return ()
+    parts = []
+    if disks:
+        parts.append(f"{size(disks)} of disk data")
+    if memory := sum(copy.memory for copy in copies):
+        parts.append(f"{size(memory)} of memory")
+    if is_incomplete:
+        parts.append("volumes of unknown size")
+    return (f"to copy{each_way}: {', '.join(parts)}",)
 
 
 def data_loss_line(seconds: Mapping[str, int]) -> str:

@@ -62,6 +62,17 @@ _VOLUME_NAME = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/,]+")
 _MAC = re.compile(r"=((?:[0-9a-f]{2}:){5}[0-9a-f]{2})")
 _DEVICE = re.compile(r"(?:hostpci|usb|serial|parallel|dev)[0-9]+")
 _NOT_ATTACHED = ("unused", "vmstate")
+_SLOW_NODE_FIX = (
+    manual_step("Run the command again"),
+    pvefleet_step("check it", "pvefleet cluster.check", condition="If the node is still slow"),
+)
+_COPY_REPLICA_FIX = (
+    native_step(
+        "The guest has no configuration, so copy the data that you need from the replica on {node}",
+        "zfs list",
+        node="{node}",
+    ),
+)
 _NODE_DOWN_FIX = (
     manual_step("Make sure that {node} is powered off, then add " + off_option("{node}")),
     pvefleet_step("Show the signs of life", "pvefleet node.evidence {node}"),
@@ -238,32 +249,44 @@ def ha_states(facts: ClusterFacts) -> Mapping[int, str]:
 
 def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Finding | None:
     """Return a finding if the original may be running, or a task may be working on it."""
-    verdict = checks.runs_nowhere(facts, vmid=vmid)
-    fix: Fix = ()
-    cause = verdict.why
-    if not (verdict.met or verdict.final):
-        fix = (
-            manual_step("Run the command again"),
-            pvefleet_step("check it", "pvefleet cluster.check", condition="If the node is still slow"),
-        )
-    elif guest is None or verdict.final:
-        pass
-    elif guest.owner_down:
-        # Neither --off nor node.evidence accepts a node that hosts.toml does not list.
-        is_known = guest.node in {node.name for node in facts.nodes} | {peer.name for peer in membership(facts).peers}
-        cause = are_confirmed_down(facts, names=(guest.node,)).why
-        fix = _NODE_DOWN_FIX if is_known else _FORMER_NODE_FIX
-    elif all(node.name != guest.node for node in checks.cluster_nodes(facts)):
-        cause, fix = f"its node {guest.node} is running, but is not quorate or could not be read", _NODE_UNREAD_FIX
-    elif guest.node in checks.nodes_without_pmxcfs(facts):
-        cause, fix = f"/etc/pve could not be read on its node {guest.node}", _PMXCFS_FIX
-    elif guest.has_running_task is not False:
-        known = f"a task is working on it on {guest.node}"
-        cause, fix = known if guest.has_running_task else f"the tasks on {guest.node} could not be read", _TASK_FIX
-    if not cause:
+    obstacle = _why_original_may_run(facts, vmid, guest)
+    if obstacle is None:
         return None
+    cause, fix = obstacle
     message = f"cannot restore guest {vmid}: {cause}"
     return ORIGINAL_MAY_RUN.finding(str(vmid), message, fix=fix, node=guest.node if guest else "")
+
+
+def _why_original_may_run(facts: ClusterFacts, vmid: int, guest: Guest | None) -> tuple[str, Fix] | None:
+    """Return the cause and its fix, or None if the original is known to be stopped and idle."""
+    stopped = checks.runs_nowhere(facts, vmid=vmid)
+    if stopped.final:
+        return stopped.why, ()
+    if not stopped.met:
+        return stopped.why, _SLOW_NODE_FIX
+    if guest is None:
+        return None
+    if guest.owner_down:
+        return _why_dead_owner_may_run(facts, guest.node)
+    if all(node.name != guest.node for node in checks.cluster_nodes(facts)):
+        return f"its node {guest.node} is running, but is not quorate or could not be read", _NODE_UNREAD_FIX
+    if guest.node in checks.nodes_without_pmxcfs(facts):
+        return f"/etc/pve could not be read on its node {guest.node}", _PMXCFS_FIX
+    if guest.has_running_task is None:
+        return f"the tasks on {guest.node} could not be read", _TASK_FIX
+    if guest.has_running_task:
+        return f"a task is working on it on {guest.node}", _TASK_FIX
+    return None
+
+
+def _why_dead_owner_may_run(facts: ClusterFacts, owner: str) -> tuple[str, Fix] | None:
+    """Return why the offline *owner* is not confirmed to be down, with the fix; None if it is confirmed."""
+    down = are_confirmed_down(facts, names=(owner,))
+    if down.met:
+        return None
+    # Neither --off nor node.evidence accepts a node that hosts.toml does not list.
+    is_known = facts.find_node(owner) is not None or any(peer.name == owner for peer in membership(facts).peers)
+    return down.why, _NODE_DOWN_FIX if is_known else _FORMER_NODE_FIX
 
 
 def surviving_disks_finding(facts: ClusterFacts, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
@@ -277,8 +300,8 @@ def surviving_disks_finding(facts: ClusterFacts, guest: Guest, storages: Mapping
     if guest.conf and all(state is False for state in states.values()):
         return None
     labels = {True: "exists", False: "is missing", None: "may exist: its storage could not be listed"}
-    state = "has" if any(states.values()) else "may have"
-    message = f"guest {guest.vmid} is held, but {state} disks on {guest.node} that may be newer than the backup"
+    verb = "has" if any(states.values()) else "may have"
+    message = f"guest {guest.vmid} is held, but {verb} disks on {guest.node} that may be newer than the backup"
     evidence = [f"{volume} {labels[state]}" for volume, state in states.items()]
     return HELD_GUEST_HAS_DISKS.finding(str(guest.vmid), message, evidence, node=guest.node)
 
@@ -320,26 +343,37 @@ def _has_survived(facts: ClusterFacts, guest: Guest, volume: str, storages: Mapp
 
 def identity_finding(backup: ChosenBackup, guest: Guest | None) -> Finding | None:
     """Return a finding if the backup seems to be of another guest. A deleted guest is known by its previous backup."""
-    reference = f"the guest in {backup.site}" if backup.at_source else "the previous backup"
-    reference, conf = (
-        ("the guest", guest.conf) if guest else (reference, GuestConf("", backup.at_source or backup.earlier, (), ()))
-    )
+    reference, conf = _reference_config(backup, guest)
     if guest and guest.type != backup.type:
         difference = f"it is the backup of a {TYPE_LABELS[backup.type]}, but the guest is a {TYPE_LABELS[guest.type]}"
-    elif conf is None:
-        return None
     else:
-        # The most reliable property that both have decides.
-        pairs = zip(_identities(backup.config.conf), _identities(conf), strict=True)
-        comparable = ((label, actual, wanted) for (label, actual), (_, wanted) in pairs if actual and wanted)
-        label, actual, wanted = next(comparable, ("", frozenset[str](), frozenset[str]()))
-        if not label or actual & wanted:
-            return None
-        difference = f"its {label} is {listed(sorted(actual))}, but that of {reference} is {listed(sorted(wanted))}"
-    name = (conf.get("name") or conf.get("hostname") if conf else "") or "none"
+        difference = _identity_difference(backup.config.conf, conf, reference) if conf else ""
+    if not difference:
+        return None
+    name = conf and (conf.get("name") or conf.get("hostname"))
     message = f"{backup.volid} may be from another cluster, or from another guest {backup.vmid}: {difference}"
-    evidence = [f"name in the backup: {backup.config.name or 'none'}; name of {reference}: {name}"]
+    evidence = [f"name in the backup: {backup.config.name or 'none'}; name of {reference}: {name or 'none'}"]
     return BACKUP_OF_OTHER_GUEST.finding(str(backup.vmid), message, evidence)
+
+
+def _reference_config(backup: ChosenBackup, guest: Guest | None) -> tuple[str, GuestConf | None]:
+    """Return what the backup is compared with: its description, and its configuration if that was read."""
+    if guest:
+        return "the guest", guest.conf
+    if backup.at_source:
+        return f"the guest in {backup.site}", GuestConf("", backup.at_source, (), ())
+    return "the previous backup", GuestConf("", backup.earlier, (), ())
+
+
+def _identity_difference(saved: GuestConf, conf: GuestConf, reference: str) -> str:
+    """Return how the *saved* guest differs from *conf*, if at all. The most reliable common property decides."""
+    for (label, actual), (_, wanted) in zip(_identities(saved), _identities(conf), strict=True):
+        if not (actual and wanted):
+            continue
+        if actual & wanted:
+            return ""
+        return f"its {label} is {listed(sorted(actual))}, but that of {reference} is {listed(sorted(wanted))}"
+    return ""
 
 
 def _identities(conf: GuestConf) -> Iterator[tuple[str, frozenset[str]]]:
@@ -371,27 +405,29 @@ def replica_target_finding(facts: ClusterFacts, vmid: int, node: str) -> Finding
 
 def newer_replica_finding(facts: ClusterFacts, backup: ChosenBackup, guest: Guest | None) -> Finding | None:
     """Return a finding if another node has newer data of the guest than the backup: a replica, or shared disks."""
-    snapshots: dict[str, list[set[str]]] = defaultdict(list)
-    for node, dataset in zfs_volumes(facts).get(backup.vmid, ()):
-        pool = pool_of(facts, node)
-        if pool and pool.snapshots.get(dataset) and (guest is None or node != guest.node):
-            snapshots[node].append({snapshot.name for snapshot in pool.snapshots[dataset]})
-    replicas = [(latest[0], node) for node, names in snapshots.items() if (latest := latest_common_snapshot(names))]
-    synced, node = max(replicas, default=(0, ""))
+    synced, node = _newest_replica(facts, backup.vmid, owner=guest.node if guest else "")
     if synced <= backup.taken:
         return _shared_disks_finding(facts, backup, guest) if guest and guest.owner_down else None
+    subject = str(backup.vmid)
     message = f"the replica of guest {backup.vmid} on {node} is {span(synced - backup.taken)} newer than the backup"
     if guest is None:
-        fix: Fix = (
-            native_step(
-                "The guest has no configuration, so copy the data that you need from the replica on {node}",
-                "zfs list",
-                node="{node}",
-            ),
-        )
-    else:
-        fix = _FAILOVER_FIX if guest.owner_down else ()
-    return REPLICA_IS_NEWER.finding(str(backup.vmid), message, fix=fix, node=node, lost=guest.node if guest else "")
+        return REPLICA_IS_NEWER.finding(subject, message, fix=_COPY_REPLICA_FIX, node=node, lost="")
+    fix = _FAILOVER_FIX if guest.owner_down else ()
+    return REPLICA_IS_NEWER.finding(subject, message, fix=fix, node=node, lost=guest.node)
+
+
+def _newest_replica(facts: ClusterFacts, vmid: int, *, owner: str) -> tuple[int, str]:
+    """Return the time and the node of the guest's newest replica outside its *owner*; the time is 0 without any."""
+    snapshots: dict[str, list[set[str]]] = defaultdict(list)
+    for node, dataset in zfs_volumes(facts).get(vmid, ()):
+        pool = pool_of(facts, node)
+        if node != owner and pool and pool.snapshots.get(dataset):
+            snapshots[node].append({snapshot.name for snapshot in pool.snapshots[dataset]})
+    newest = (0, "")
+    for node, names in snapshots.items():
+        if latest := latest_common_snapshot(names):
+            newest = max(newest, (latest[0], node))
+    return newest
 
 
 def _shared_disks_finding(facts: ClusterFacts, backup: ChosenBackup, guest: Guest) -> Finding | None:
