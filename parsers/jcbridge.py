@@ -1,9 +1,11 @@
 """jc's parsers of common commands, with the validation that jc omits. Only this module imports jc, and does so lazily.
 
-Given an error message or empty input, jc returns an empty list or a meaningless record. This module checks the exit
-status and the text before parsing, checks the result afterwards, and raises ParseError for any incomplete answer.
-Commands with JSON output (``ip -j``, ``lsblk -J``, ``findmnt -J``) need no text parser. Use ``systemctl show`` instead
-of the unit list of ``systemctl``, because jc parses that list's legend as a unit.
+Given an error message or empty input, jc returns an empty list or a meaningless record. This module checks the text
+before parsing, checks the result afterwards, and raises ParseError for any incomplete answer.
+Commands with JSON output (``ip -j``, ``lsblk -J``, ``findmnt -J``) need no text parser.
+
+These parsers of jc are unsuitable. ``hosts`` fails on a line without a name. ``proc-pid-mountinfo`` fails on an option
+with two equals signs, and drops the address of an NFS server. ``systemctl`` parses the legend of its list as a unit.
 """
 
 from __future__ import annotations
@@ -40,9 +42,6 @@ _ROUNDED = r"^\t\s*\S+\s+[A-Z]+(?:\s+[0-9.]+[KMGTP]?)*\s+[0-9.]+[KMGTP]\b"
 
 EXPECTED: Mapping[str, _Expected] = {
     "fstab": _expected(r"^(?:\S+[ \t]+){4}\d", "fs_spec", "fs_file", "fs_vfstype", "fs_mntops"),
-    "ss": _expected(r"^Netid\s+State\s+Recv-Q\s+Send-Q", "netid", "state"),
-    "timedatectl": _expected(r"^\s*Local time: \S", "local_time", "universal_time", "time_zone"),
-    "uptime": _expected(r"^.* up .*load average: [0-9.]+", "uptime_total_seconds", "load_1m"),
     "x509-cert": _expected(r"^-----BEGIN CERTIFICATE-----\r?$", "tbs_certificate", "signature_value"),
     "zpool-status": _expected(
         r"^\s*pool: \S+\n\s*state: \S",
@@ -55,25 +54,22 @@ EXPECTED: Mapping[str, _Expected] = {
 """The jc parsers that may be used, with the requirements for their input and output."""
 
 
-def read(parser: str, text: str, exit_status: int = 0) -> list[dict[str, Any]]:
+def read(parser: str, text: str) -> list[dict[str, Any]]:
     """Return the records that jc's *parser* finds in *text*.
 
     Args:
         parser: one of :data:`EXPECTED`.
         text: the command's standard output.
-        exit_status: the command's exit status.
 
     Returns:
         At least one record, each with all required keys.
 
     Raises:
         KeyError: *parser* is not in :data:`EXPECTED`.
-        ParseError: the command failed, its output has a different format, or jc could not parse it.
+        ParseError: the output has a different format, or jc could not parse it.
     """
     expected = EXPECTED[parser]
     beginning = next((line for line in text.splitlines() if line.strip()), "")
-    if exit_status != 0:
-        raise ParseError(parser, f"the command exited with code {exit_status}", beginning)
     if not expected.text.search(text):
         raise ParseError(parser, "the text is not the output of this command", beginning)
     if expected.refuse and (match := expected.refuse[0].search(text)):

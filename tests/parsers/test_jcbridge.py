@@ -15,21 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from parsers import jcbridge
 from parsers.errors import ParseError
 
-TIMEDATECTL = """\
-               Local time: Sat 2026-11-21 03:17:46 UTC
-           Universal time: Sat 2026-11-21 03:17:46 UTC
-                 RTC time: Sat 2026-11-21 03:17:46
-                Time zone: Etc/UTC (UTC, +0000)
-System clock synchronized: yes
-              NTP service: active
-          RTC in local TZ: no
-"""
-
-SS = """\
-Netid State  Recv-Q Send-Q Local Address:Port Peer Address:Port Process
-udp   UNCONN 0      0         10.77.0.1:5405       0.0.0.0:*
-tcp   LISTEN 0      128         0.0.0.0:22         0.0.0.0:*
-"""
+FSTAB = "/dev/pve/root / ext4 errors=remount-ro 0 1\nproc /proc proc defaults 0 0\n"
 
 ZPOOL = """\
   pool: rpool
@@ -47,15 +33,13 @@ config:
 errors: No known data errors
 """
 
-UPTIME = " 03:17:46 up 2 days,  4:01,  1 user,  load average: 0.10, 0.25, 0.31\n"
-
 CERTIFICATE = """\
 -----BEGIN CERTIFICATE-----
 MIIBfTCCASOgAwIBAgIUK5bqRvGz1w0e6HcIPLmyV5eXGMAwCgYIKoZIzj0EAwIw
 -----END CERTIFICATE-----
 """
 
-GOOD = {"timedatectl": TIMEDATECTL, "ss": SS, "zpool-status": ZPOOL, "uptime": UPTIME}
+GOOD = {"fstab": FSTAB, "zpool-status": ZPOOL}
 
 
 @pytest.mark.parametrize("parser", GOOD)
@@ -64,11 +48,15 @@ def test_jc_bridge_returns_records_with_all_expected_keys_for_complete_output(pa
     assert all(jcbridge.EXPECTED[parser].keys <= record.keys() for record in records)
 
 
-def test_jc_bridge_parses_values_from_timedatectl_ss_zpool_status_and_uptime() -> None:
-    assert jcbridge.read("timedatectl", TIMEDATECTL)[0]["system_clock_synchronized"] is True
-    assert [entry["local_port"] for entry in jcbridge.read("ss", SS)] == ["5405", "22"]
+def test_jc_bridge_parses_values_from_fstab_and_zpool_status() -> None:
+    assert [entry["fs_file"] for entry in jcbridge.read("fstab", FSTAB)] == ["/", "/proc"]
     assert jcbridge.read("zpool-status", ZPOOL)[0]["state"] == "DEGRADED"
-    assert jcbridge.read("uptime", UPTIME)[0]["uptime_days"] == 2
+
+
+def test_every_entry_of_the_jc_bridge_has_a_caller() -> None:
+    source = "".join(path.read_text() for path in (Path(__file__).parents[2] / "pvefleet").rglob("*.py"))
+
+    assert [parser for parser in jcbridge.EXPECTED if f'jcbridge.read("{parser}"' not in source] == []
 
 
 @pytest.mark.parametrize("parser", sorted(jcbridge.EXPECTED))
@@ -78,12 +66,6 @@ def test_jc_bridge_parses_values_from_timedatectl_ss_zpool_status_and_uptime() -
 def test_jc_bridge_rejects_empty_output_and_error_messages(parser: str, text: str) -> None:
     with pytest.raises(ParseError, match="not the output of this command"):
         jcbridge.read(parser, text)
-
-
-@pytest.mark.parametrize("parser", GOOD)
-def test_jc_bridge_rejects_the_output_of_a_command_that_failed(parser: str) -> None:
-    with pytest.raises(ParseError, match="the command exited with code 1"):
-        jcbridge.read(parser, GOOD[parser], exit_status=1)
 
 
 @pytest.mark.parametrize("parser", GOOD)

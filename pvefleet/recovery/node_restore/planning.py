@@ -11,7 +11,6 @@ from pvefleet.cluster.replicas.target_only import pool_of, unavailable_for_guest
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.node_name import node_name
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
@@ -250,9 +249,7 @@ def _may_have_disks(situation: Situation, node: NodeFacts, vmid: int) -> bool:
 
 def _does_hosts_file_fit(situation: Situation) -> bool:
     """Check that the old /etc/hosts resolves the node's name to one of its addresses. pmxcfs depends on that."""
-    file, plan = situation.host.files.get("etc/hosts") if situation.host else None, situation.network[0]
-    lines = [line.partition("#")[0].split() for line in file.data.decode("latin-1").splitlines()] if file else []
-    named = ip_addresses(fields[0] for fields in lines if situation.node.pve_name in map(node_name, fields[1:]))
+    named, plan = ip_addresses(situation.addresses_in_old_hosts_file), situation.network[0]
     return bool(set(named) & set(ip_addresses(plan.addresses) if plan else addresses_on(situation.node)))
 
 

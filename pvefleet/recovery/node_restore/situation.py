@@ -233,13 +233,17 @@ class Situation:
         """The peers that must be confirmed off."""
         return tuple(peer for peer in self.peers.values() if peer and not peer.responded)
 
+    @property
+    def addresses_in_old_hosts_file(self) -> list[str]:
+        """The addresses to which the backup's /etc/hosts resolves the node's name."""
+        hosts = self.host.files.get("etc/hosts") if self.host else None
+        lines = [line.partition("#")[0].split() for line in hosts.data.decode("latin-1").splitlines()] if hosts else []
+        return [fields[0] for fields in lines if self.node.pve_name in map(node_name, fields[1:])]
+
     @cached_property
     def silent_addresses(self) -> Mapping[str, tuple[str, ...]]:
         """The addresses at which nothing may respond, by node: those of the old node and of the unreachable peers."""
-        hosts = self.host.files.get("etc/hosts") if self.host else None
-        lines = [line.partition("#")[0].split() for line in hosts.data.decode("latin-1").splitlines()] if hosts else []
-        named = [fields[0] for fields in lines if self.node.pve_name in map(node_name, fields[1:])]
-        old = ip_addresses((*self.link_addresses(self.node.pve_name), *named))
+        old = ip_addresses((*self.link_addresses(self.node.pve_name), *self.addresses_in_old_hosts_file))
         by_node = {self.node.name: old} | {
             peer.name: self.link_addresses(peer.pve_name) for peer in self.unreachable_peers
         }
