@@ -17,10 +17,11 @@ from pvefleet.app.hangup import hangup_as_interrupt
 from pvefleet.app.read_only import require_allowed
 from pvefleet.app.statements import ask_for_statements, refuse_placeholders
 from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, join_with_or, validate_arguments
-from pvefleet.core.advice import pvefleet_step
-from pvefleet.core.errors import ExitCode, PvefleetError, Undelivered, UsageError
+from pvefleet.core.advice import pvefleet_step, suggest
+from pvefleet.core.errors import ExitCode, PvefleetError, SourceUnread, Undelivered, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_traits import DECLARED
+from pvefleet.facts.observation import Unread
 from pvefleet.views.cluster_selection import selected_cluster
 from pvefleet.views.ending import restore_sigint_handler
 from pvefleet.views.output import Output, inherited_output, plan_format
@@ -84,7 +85,14 @@ class FleetTask(TaskDefinition):
                 from pvefleet.app.standalone import require_cluster
 
                 require_cluster(context.fleet, self.standalone_command)
-            result = self.body(context, *rest, **kwargs)
+            try:
+                result = self.body(context, *rest, **kwargs)
+            except Unread as error:
+                if options is not None:
+                    raise
+                raise SourceUnread(
+                    f"the result is unknown: {error.message}", hint=suggest(f"{PROGRAM} cluster.status")
+                ) from error
             result = result if options is None else _change_from_options(context, result, options, self, kwargs)
             reports[:] = [result]
             return result

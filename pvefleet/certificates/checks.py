@@ -275,10 +275,8 @@ def has_custom_certificate(facts: ClusterFacts, *, node: str, wanted: str) -> Ve
 
 def is_signed_by_cluster_ca(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the node certificate of *node* is signed by the current cluster CA."""
-    certificates = _certificates_of(facts, node)
-    if certificates is None or not certificates.signed.is_read:
-        return unmet(f"{NODE_CERTIFICATE} on {node} could not be read")
-    return MET if certificates.signed.value else unmet(f"{NODE_CERTIFICATE} on {node} is not signed by the cluster CA")
+    is_signed = facts.node(node)[CERTIFICATES].signed.value
+    return MET if is_signed else unmet(f"{NODE_CERTIFICATE} on {node} is not signed by the cluster CA")
 
 
 def proxy_serves_certificate(facts: ClusterFacts, *, node: str) -> Verdict:

@@ -99,16 +99,7 @@ def all_run_same_config(facts: ClusterFacts) -> Verdict:
     digests: dict[str, str] = {}
     versions: dict[str, int | None] = {}
     for node in facts.nodes:
-        local_file, cluster_file, cmap = (
-            node.conf_running_file.or_none,
-            node.conf_cluster_file.or_none,
-            node.cmap.or_none,
-        )
-        if local_file is None or cluster_file is None:
-            unread = node.conf_running_file if local_file is None else node.conf_cluster_file
-            return unmet(f"{unread.source} on {node.name} could not be read")
-        if cmap is None:
-            return unmet(f"the running corosync configuration on {node.name} could not be read")
+        local_file, cluster_file, cmap = node.conf_running_file.value, node.conf_cluster_file.value, node.cmap.value
         if local_file.digest != cluster_file.digest:
             return unmet(f"{node.conf_running_file.source} on {node.name} differs from /etc/pve/corosync.conf")
         running = cmap.int("totem.config_version")
@@ -145,10 +136,7 @@ def has_space_for_corosync(facts: ClusterFacts, *, node: str) -> Verdict:
     Corosync exits if it cannot write the ID of a new ring, and pmxcfs then refuses writes. If ``/dev/shm`` is full,
     corosync starts and joins the cluster, but no local client can connect: neither its tools, nor pmxcfs, nor the LRM.
     """
-    node_facts = facts.find_node(node)
-    start = node_facts.get(COROSYNC_START) if node_facts else None
-    if start is None or not start.free_disk.is_read or not start.free_shm.is_read:
-        return unmet(f"the free space on the disk or in /dev/shm of {node} is unknown")
+    start = facts.node(node)[COROSYNC_START]
     if start.free_disk.value < _MIN_FREE_DISK:
         return failed_permanently(f"the disk of {node} is full, so corosync could not write its state files")
     if start.free_shm.value < _MIN_FREE_SHM:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -15,11 +15,12 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.observation import ProblemKind, Seen, observations_at, observations_in
+from pvefleet.facts.observation import ProblemKind, Seen, Unread, observations_at, observations_in
 from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.drain import CEPH_STATUS_UNKNOWN
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
 from pvefleet.findings.guests import GUEST_CONFS_UNREAD
+from pvefleet.findings.kind import Kind
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD, SOURCE_UNREAD
 from pvefleet.findings.pmxcfs import PMXCFS_HANGS
 from pvefleet.findings.quorum import COROSYNC_UNRESPONSIVE
@@ -104,6 +105,22 @@ def require_read(facts: ClusterFacts, *paths: str) -> None:
         if unread := _timed_out_at(facts, path):
             hint = pvefleet_step("find the cause of the timeout", f"{PROGRAM} cluster.check")
             raise SourceUnread(f"the report depends on {_describe_timeouts(unread)}", hint=hint)
+
+
+def findings_until_unread(
+    find: Callable[[ClusterFacts], Iterable[Finding]], facts: ClusterFacts, kind: Kind = SOURCE_UNREAD
+) -> list[Finding]:
+    """Return the findings of *find*. If *find* needs an unread source, the last finding is of *kind* and says so."""
+    found: list[Finding] = []
+    try:
+        for finding in find(facts):
+            found.append(finding)
+    except Unread as error:
+        node = facts.node_of(error.seen)
+        own = list(unread_source_findings(node, (error.seen,))) if node and kind is SOURCE_UNREAD else []
+        check = (pvefleet_step("Find out why", f"{PROGRAM} cluster.status"),)
+        found += own or [kind.finding(node.name if node else "cluster", facts.explain(error), fix=check)]
+    return found
 
 
 def plan_timeout_findings(

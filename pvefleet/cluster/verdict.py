@@ -8,6 +8,7 @@ from typing import Protocol
 
 from pvefleet.core.advice import Fix
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import Unread
 from pvefleet.facts.section import Reads
 
 
@@ -66,7 +67,7 @@ MET = Verdict(True)
 """The verdict of a check whose condition is true."""
 
 Check = Callable[[ClusterFacts], Verdict]
-"""A pure function that evaluates one condition on the facts. Data that could not be read never meets a condition."""
+"""A pure function that evaluates one condition on the facts. It needs no guard for an unread source: see evaluate()."""
 
 
 class CheckWrapper(Protocol):
@@ -90,11 +91,19 @@ def blocked(why: str, blocker: Blocker | None = None) -> Verdict:
     return Verdict(False, why, final=True, needs_second_poll=True, blocker=blocker or Blocker())
 
 
+def evaluate(check: Check, facts: ClusterFacts) -> Verdict:
+    """Return the verdict of *check*. A check that needs an unread source is not met."""
+    try:
+        return check(facts)
+    except Unread as error:
+        return unmet(facts.explain(error))
+
+
 def first_unmet(checks: tuple[Check, ...], facts: ClusterFacts) -> Verdict:
     """Evaluate *checks* in order. Return the first final failure, else the first failure, else :data:`MET`."""
     first = MET
     for check in checks:
-        verdict = check(facts)
+        verdict = evaluate(check, facts)
         if not verdict.met and (verdict.final or first.met):
             first = verdict
         if first.final:

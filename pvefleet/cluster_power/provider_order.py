@@ -64,10 +64,7 @@ def wait_for_storages_step(level: int, storages: Sequence[str]) -> VerificationS
 
 def _are_active(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     for node in facts.responding_nodes:
-        found = node[STORAGES].storages.or_none
-        if found is None:
-            return unmet(f"the storages on {node.name} could not be read")
-        for storage in found:
+        for storage in node[STORAGES].storages.value:
             if storage.name in names and storage.status not in ("active", "disabled"):
                 return unmet(f"storage {storage.name} is not active on {node.name}")
     return MET

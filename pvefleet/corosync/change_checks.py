@@ -136,9 +136,7 @@ def conf_is_written(facts: ClusterFacts, *, digests: Collection[str], rollback_d
     *rollback_digest* is the digest of the file that the automatic rollback writes, or empty to treat it like any other.
     """
     for node in facts.responding_nodes:
-        record = node.conf_cluster_file.or_none
-        if record is None:
-            return unmet(f"/etc/pve/corosync.conf on {node.name} could not be read")
+        record = node.conf_cluster_file.value
         if record.digest == rollback_digest and rollback_digest not in digests:
             version = record.conf.config_version
             return unmet(

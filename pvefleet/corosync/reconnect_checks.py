@@ -127,9 +127,7 @@ def no_node_is_quorate(facts: ClusterFacts) -> Verdict:
 def local_files_match(facts: ClusterFacts, *, digests: Collection[str], loaded: bool = False) -> Verdict:
     """Check that each node's own corosync.conf has one of the SHA-256 *digests*, and with *loaded*, is running."""
     for node in facts.nodes:
-        file = node.conf_running_file.or_none
-        if file is None:
-            return unmet(f"/etc/corosync/corosync.conf on {node.name} could not be read")
+        file = node.conf_running_file.value
         version = file.conf.config_version
         if file.digest not in digests:
             return unmet(f"/etc/corosync/corosync.conf on {node.name} has unexpected content (version {version})")

@@ -12,7 +12,7 @@ from pvefleet.cluster import identity
 from pvefleet.cluster.advice.cautions import with_caution
 from pvefleet.cluster.advice.prerequisites import with_prerequisite
 from pvefleet.cluster.runs.report import PlannedStep, PlanReport
-from pvefleet.cluster.unread_sources import plan_timeout_findings
+from pvefleet.cluster.unread_sources import findings_until_unread, plan_timeout_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
 from pvefleet.core.advice import Fix, next_steps, suggest, with_safe_end
 from pvefleet.core.errors import Refused, UsageError
@@ -26,7 +26,7 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, SafetyCritical
 from pvefleet.engine.run_context import Clock
 from pvefleet.engine.steps import DecisionStep, Step, actions_in, commands_of, is_hidden_if_done
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.observation import ProblemKind, observations_in
+from pvefleet.facts.observation import ProblemKind, Unread, observations_in
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.facts.section import Reads
 from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
@@ -81,7 +81,8 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
     for_safety = [path for path in procedure.traits.depends_on if isinstance(path, SafetyCritical)]
     unread = partial(plan_timeout_findings, facts, required=procedure.traits.depends_on, for_safety=for_safety)
     try:
-        own_findings = tuple(with_caution(facts, finding) for finding in procedure.findings(facts))
+        own = findings_until_unread(procedure.findings, facts, SAFETY_SOURCE_UNREAD)
+        own_findings = tuple(with_caution(facts, finding) for finding in own)
     except (Refused, UsageError) as error:
         # An error such as "no such guest" proves nothing while there are two lists of guests, or the list is unread.
         if split:
@@ -191,6 +192,8 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         idle_reason = nothing.message
         idle_command = next((step.command for step in nothing.advice if step.is_suggestion), idle_command)
         hint = () if all(step.is_suggestion for step in nothing.advice) else nothing.advice
+    except Unread as error:
+        refused_premise, hint = [facts.explain(error)], (suggest(f"{PROGRAM} cluster.status"),)
     except Refused as refused:
         refused_premise, hint = [refused.message], refused.advice
     pending = [step for lane in lanes for step in _pending_consequences(lane, facts)]

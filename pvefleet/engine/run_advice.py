@@ -27,9 +27,10 @@ from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.state_machine import History, Phase
-from pvefleet.engine.steps import Step, actions_in
+from pvefleet.engine.steps import ActionStep, Step, actions_in
 from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import Unread
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
 
@@ -62,8 +63,15 @@ def find_leftovers(lanes: Sequence[Lane], past: History, observe: Callable[[Read
     if not unfinished:
         return {}
     facts = observe(Reads().union(*(step.reads for step in unfinished)))
-    found = {step.id: tuple(step.leftovers(facts)) for step in unfinished if step.leftovers}
+    found = {step.id: _leftovers_of(step, facts) for step in unfinished}
     return {step: repairs for step, repairs in found.items() if repairs}
+
+
+def _leftovers_of(step: ActionStep, facts: ClusterFacts) -> Fix:
+    try:
+        return tuple(step.leftovers(facts)) if step.leftovers else ()
+    except Unread as error:
+        return (remark(f"it is unknown what the step '{step.title}' has left behind: {facts.explain(error)}"),)
 
 
 def abort_if_hopeless(lanes: Sequence[Lane], outcome: Outcome[Any], entries: Sequence[Entry]) -> Fix:

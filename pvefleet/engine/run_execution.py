@@ -32,6 +32,7 @@ from pvefleet.engine.run_report import (
 )
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.state_machine import History, Phase, Stopped
+from pvefleet.facts.observation import Unread
 
 _STATES = {Phase.STUCK: RunState.STUCK, Phase.REFUSED: RunState.STOPPED, Phase.PAUSED: RunState.PAUSED}
 """The state of a run by the phase in which a lane stopped, worst first."""
@@ -98,15 +99,20 @@ def execute_run(
         f"the copy of the run journal on {name} is incomplete"
         for name in sorted(scheduler.incomplete_copies.difference(powered_off))
     ]
-    if any(stop.phase is Phase.STUCK for stop in stops):
-        # A run without a failure does not pay for this import.
-        from pvefleet.engine.failure_evidence import journal_failures
+    try:
+        if any(stop.phase is Phase.STUCK for stop in stops):
+            # A run without a failure does not pay for this import.
+            from pvefleet.engine.failure_evidence import journal_failures
 
-        journal_failures(scheduler, stops, observe)
-    entries = (*past, *scheduler.entries)
-    report = build_run_report(header, entries, shown, procedure, notes=tuple(all_notes), observe=observe)
-    if goal is RunState.DONE:
-        report = without_repetition(with_blocker_advice(report, stops, observe), procedure.traits.status_command)
+            journal_failures(scheduler, stops, observe)
+        entries = (*past, *scheduler.entries)
+        report = build_run_report(header, entries, shown, procedure, notes=tuple(all_notes), observe=observe)
+        if goal is RunState.DONE:
+            report = without_repetition(with_blocker_advice(report, stops, observe), procedure.traits.status_command)
+    except Unread as error:
+        # The journal alone gives the result of the run, and how to resume or abort it.
+        all_notes.append(f"this advice may be incomplete: {error.message}")
+        report = build_run_report(header, (*past, *scheduler.entries), shown, procedure, notes=tuple(all_notes))
     if leased := [name for name in still_leased if name not in powered_off]:
         report = replace(report, advice=(_lease_not_released(", ".join(leased), run), *report.advice))
     site.on_event(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))

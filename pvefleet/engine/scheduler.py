@@ -57,6 +57,7 @@ from pvefleet.engine.step_execution import StepExecution
 from pvefleet.engine.steps import ActionStep, Step, actions_in, commands_of, is_hidden_if_done
 from pvefleet.engine.unreplicated_data import HA_UNREAD, DataGuard
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import Unread
 from pvefleet.facts.section import Reads
 
 _WRITE_TIMEOUT = 10.0
@@ -246,7 +247,12 @@ class Scheduler:
             for player in players:
                 player.send(Delayed())
             return
-        if self._refuse_data_loss(players, steps) or self._refuse_unsafe_starts(players, steps):
+        try:
+            if self._refuse_data_loss(players, steps) or self._refuse_unsafe_starts(players, steps):
+                return
+        except Unread as error:
+            for player in players:
+                player.send(NotRun(error.message))
             return
         without_lease = self._add_late_nodes(steps)
         before = [entry.line for entry in self._unwritten]

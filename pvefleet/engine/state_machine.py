@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
-from pvefleet.cluster.verdict import Blocker, Verdict, first_unmet, unmet
+from pvefleet.cluster.verdict import Blocker, Verdict, evaluate, first_unmet, unmet
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Step, StepWithGoal, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -253,7 +253,7 @@ def _decide(step: DecisionStep) -> Generator[Effect, Any, _Ending]:
             gate = first_unmet(step.gate, facts)
     if not gate.met:
         return _Ending(Phase.REFUSED, gate.why, gate.blocker)
-    verdict = step.skip_if(facts)
+    verdict = evaluate(step.skip_if, facts)
     return _Ending(Phase.SKIPPED if verdict.met else Phase.ALREADY, verdict.why)
 
 

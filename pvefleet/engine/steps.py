@@ -12,7 +12,7 @@ from enum import Enum, auto
 from functools import partial
 from typing import Literal, Self, TypedDict
 
-from pvefleet.cluster.verdict import Check, CheckWrapper, first_unmet, is_blocked
+from pvefleet.cluster.verdict import Check, CheckWrapper, evaluate, first_unmet, is_blocked
 from pvefleet.core.advice import Fix, NextStep
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, QuorumGain
@@ -350,7 +350,7 @@ class DecisionStep(_GatedStep):
 
     def is_done(self, facts: ClusterFacts) -> bool:
         """Return whether the decision would let its lane continue unchanged."""
-        return first_unmet(self.gate, facts).met and not self.skip_if(facts).met
+        return first_unmet(self.gate, facts).met and not evaluate(self.skip_if, facts).met
 
 
 StepWithGoal = ActionStep | VerificationStep

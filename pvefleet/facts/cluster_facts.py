@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from pvefleet.core.errors import NodeError
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, majority_fingerprint
-from pvefleet.facts.observation import Composite, Problem, ProblemKind, Seen
+from pvefleet.facts.observation import Composite, Problem, ProblemKind, Seen, Unread, describe_unread, observations_in
 from pvefleet.facts.section import ParsedSection, PollAnswers, Section, SectionNotRequested
 
 if TYPE_CHECKING:
@@ -143,7 +143,7 @@ class NodeFacts(Composite):
         for name in section.names:
             if name in self.values:
                 return cast("T", self.values[name])
-        if self.declared is not None and self.declared.isdisjoint(section.names):
+        if self.declared is not None and section not in self.sections and self.declared.isdisjoint(section.names):
             raise SectionNotRequested(f"section {section.name} was read, but no check declares it")
         return cast("T", _unread(section, str(self.error or _NOT_REQUESTED)))
 
@@ -245,6 +245,15 @@ class ClusterFacts:
         """Return the node *name*, or None if it did not respond."""
         return next((node for node in self.nodes if node.name == name and node.responded), None)
 
+    def node_of(self, seen: Seen[Any]) -> NodeFacts | None:
+        """Return the node that has supplied the observation *seen*, or None for a cluster-wide observation."""
+        return next((node for node in self.nodes if any(own is seen for own in observations_in(node))), None)
+
+    def explain(self, error: Unread) -> str:
+        """Return the message of *error* with the name of the node whose source is unread."""
+        node = self.node_of(error.seen)
+        return describe_unread(error.seen, node.name if node else "")
+
     def declaring(self, sections: Iterable[Section]) -> ClusterFacts:
         """Return a copy in which ``node[SECTION]`` raises for a missing section that is not in *sections*."""
         names = frozenset(section.name for section in sections)
@@ -264,7 +273,7 @@ def _unread(section: ParsedSection[Any], reason: str) -> Any:
 
 
 def _unlisted_node(name: str) -> NodeFacts:
-    error = NodeError(name, "it is not listed in hosts.toml")
+    error = NodeError(name, f"{name} is not listed in hosts.toml")
     unread: Seen[Any] = Seen("the node's state", problem=Problem(ProblemKind.NOT_READ, str(error)))
     base = {item.name: unread for item in fields(NodeFacts) if item.default is MISSING and "Seen" in str(item.type)}
     return NodeFacts(name=name, pve_name=name, via="", error=error, seconds=0.0, **cast("Any", base))

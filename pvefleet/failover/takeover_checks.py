@@ -248,9 +248,7 @@ def unlocked_or_failed(facts: ClusterFacts, *, guest: Relocated, lost: str, key:
 
 def ignored_by_ha_or_failed(facts: ClusterFacts, *, sids: Sequence[str], key: str) -> Verdict:
     """Check that HA ignores each resource, or that its release has failed. Such a guest stays and blocks no other."""
-    resources = build_ha_model(facts).resources.or_none
-    if resources is None:
-        return unmet("the HA resources could not be read")
+    resources = build_ha_model(facts).resources.value
     held = [sid for sid in sids if sid in resources and resources[sid].state != "ignored"]
     held = [sid for sid in held if not _failure(facts, f"take-{sid.partition(':')[2]}-{key}")]
     return unmet(f"HA still manages {', '.join(held)}") if held else MET

@@ -53,8 +53,9 @@ REQUIRED_SOURCE_UNREAD = Kind(
 
 SAFETY_SOURCE_UNREAD = Kind(
     "OUT-E-0005",
-    "data needed to prevent data loss could not be read in time",
-    "A command or file read timed out. Without its result, the plan could omit a step that prevents data loss.",
+    "data needed to prevent data loss could not be read",
+    "A command or file read timed out or failed. Without its result, the plan could omit a "
+    "step that prevents data loss.",
     manual_step("Run the command again"),
     pvefleet_step("Find the cause of the timeout", "pvefleet cluster.check"),
 )

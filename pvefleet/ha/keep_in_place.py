@@ -97,9 +97,7 @@ def keep_steps(guests: Sequence[KeptGuest], *, through: str) -> Iterator[Step]:
 
 def is_kept_in_place(facts: ClusterFacts, *, guest: KeptGuest) -> Verdict:
     """Check that the resource has the setting that keeps it on its node, or has been removed from HA."""
-    resources = build_ha_model(facts).resources.or_none
-    if resources is None:
-        return unmet("the HA resource configuration could not be read")
+    resources = build_ha_model(facts).resources.value
     resource = resources.get(guest.sid)
     if resource is None:
         return MET

@@ -74,8 +74,6 @@ def _state_step(
 
 
 def _have_state(facts: ClusterFacts, *, sids: Sequence[str], state: str) -> Verdict:
-    resources = build_ha_model(facts).resources.or_none
-    if resources is None:
-        return unmet("the HA resource configuration could not be read")
+    resources = build_ha_model(facts).resources.value
     pending = [sid for sid in sids if sid in resources and resources[sid].state != state]
     return unmet(f"the requested state of {listed(pending)} is not {state}") if pending else MET

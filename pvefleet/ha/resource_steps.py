@@ -91,9 +91,7 @@ def settings_of(resource: HaResource) -> HaSettings:
 
 def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None) -> Verdict:
     """Check that the resource has the *wanted* settings or, if *wanted* is None, that it is not an HA resource."""
-    resources = build_ha_model(facts).resources.or_none
-    if resources is None:
-        return unmet("the HA resource configuration could not be read")
+    resources = build_ha_model(facts).resources.value
     current = settings_of(resources[sid]) if sid in resources else None
     if current == wanted:
         return MET

@@ -86,8 +86,7 @@ def are_states_restored(facts: ClusterFacts) -> Verdict:
 def are_all_resources_ignored(facts: ClusterFacts) -> Verdict:
     """Check that every resource is set to ``ignored``, except those in state ``error``, which reject the change."""
     view = build_ha_model(facts)
-    if not view.resources.is_read:
-        return unmet("the HA resource configuration could not be read")
+
     in_error = {service.sid for service in view.services.values() if service.state == "error"}
     pending = next(
         (sid for sid, resource in view.resources.value.items() if resource.state != "ignored" and sid not in in_error),

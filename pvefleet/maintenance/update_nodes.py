@@ -281,17 +281,13 @@ def _corosync_would_restart(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def _no_task_runs(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that no task runs on *node*. A task that ends while pmxcfs restarts can leave its guest locked."""
-    marks = next((member.get(GUEST_MARKS) for member in facts.responding_nodes if member.name == node), None)
-    if marks is None or not marks.tasks.is_read:
-        return unmet(f"the running tasks on {node} could not be read")
-    busy = [task.upid.type for task in marks.tasks.value if task.upid.type not in CONSOLE_TASKS]
+    tasks = facts.node(node)[GUEST_MARKS].tasks.value
+    busy = [task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS]
     return unmet(f"a task is still running on {node}: {busy[0]}") if busy else MET
 
 
 def _services_are_active(facts: ClusterFacts, *, node: str, services: Sequence[str]) -> Verdict:
-    active = facts.node(node)[SERVICES].or_none
-    if active is None:
-        return unmet(f"the service status of {node} could not be read")
+    active = facts.node(node)[SERVICES].value
     down = [service for service in services if service not in active]
     return unmet(f"services are not running on {node} after the upgrade: {', '.join(down)}") if down else MET
 

@@ -152,9 +152,7 @@ def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
 
 def is_upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Check that all packages were upgraded from the lists of update *number*, and none is partially installed."""
-    state = facts.node(node)[PACKAGES].or_none
-    if state is None:
-        return unmet(f"the package status of {node} could not be read")
+    state = facts.node(node)[PACKAGES].value
     if state.upgraded >= number and not state.half_done:
         return MET
     # Partially installed packages are normal while apt is running.

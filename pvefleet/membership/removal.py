@@ -115,9 +115,7 @@ def is_removed_from_nodelist(facts: ClusterFacts, *, pve_name: str, staying: Col
     :func:`are_remaining_nodes_healthy` checks that the file is loaded.
     """
     for node in restrict_to_nodes(facts, staying).nodes:
-        file = node.conf_running_file.or_none
-        if file is None:
-            return unmet(f"{node.conf_running_file.source} on {node.name} could not be read")
+        file = node.conf_running_file.value
         if pve_name in {entry.name for entry in file.conf.nodes}:
             return unmet(f"corosync.conf on {node.name} still lists {pve_name}")
     return MET
@@ -163,9 +161,7 @@ def is_whole_cluster_online(facts: ClusterFacts, *, names: Collection[str]) -> V
 def is_qdevice_removed(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
     """Check that no remaining node has a QDevice in its corosync.conf."""
     for node in restrict_to_nodes(facts, staying).nodes:
-        file = node.conf_running_file.or_none
-        if file is None:
-            return unmet(f"{node.conf_running_file.source} on {node.name} could not be read")
+        file = node.conf_running_file.value
         if file.conf.qdevice is not None:
             return unmet(f"corosync.conf on {node.name} still contains the QDevice")
     return MET

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from pvefleet.cluster.unread_sources import findings_until_unread
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import ParsedSection, Section
@@ -16,8 +17,8 @@ class HealthCheck:
     """One check. ``cluster.check`` requests the sections of all its checks.
 
     Attributes:
-        find: yields the findings. It raises SectionNotRequested if it reads a section that no check declares, whether
-            with ``node[SECTION]`` or with an attribute such as ``node.zfs``.
+        find: yields the findings. If it needs an unread source, that becomes a finding. It raises
+            SectionNotRequested if it reads a section that no check declares.
         reads: the sections that *find* reads with ``node[SECTION]``.
         optional: the sections that *find* uses if they are present, as with ``node.get(SECTION)``.
         area: the first three letters of its finding codes. ``--only AREA`` then keeps the failures of the sources in
@@ -31,4 +32,6 @@ class HealthCheck:
 
     def run(self, facts: ClusterFacts) -> Iterable[Finding]:
         """Return the findings; none if the caller chose to collect *facts* without a section in *reads*."""
-        return self.find(facts) if all(node.sections.issuperset(self.reads) for node in facts.nodes) else ()
+        if not all(node.sections.issuperset(self.reads) for node in facts.nodes):
+            return ()
+        return findings_until_unread(self.find, facts)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster.black_box import agent_findings, last_seen_findings
@@ -22,6 +22,7 @@ from pvefleet.cluster.quorum.state import is_quorum_tool_slow, quorum_row
 from pvefleet.cluster.report import GuestState, LinkAddress
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.runs.last_shutdown import pending_start_findings, with_start_as_fix
+from pvefleet.cluster.unread_sources import findings_until_unread
 from pvefleet.core.finding import Finding
 from pvefleet.diagnosis.host_health.disk_space import disk_space_findings, storage_usage
 from pvefleet.diagnosis.host_health.hung_mounts import (
@@ -124,24 +125,29 @@ def status_findings(
     *rpo_seconds* is the maximum age of a replica; if it is None, the age is not checked. *storage_facts*
     replace *facts* for the findings about storages.
     """
-    found = [*cluster_findings(facts, members), *pending_start_findings(facts), *run_findings(facts)]
-    found += write_failure_findings(facts)
-    found += urgent_storage_findings(storage_facts or facts)
-    found += _confirmed_storage_findings(storage_facts) if storage_facts else ()
-    found += (*daemon_findings(facts), *stalled_daemon_findings(storage_facts or facts))
+    found: list[Finding] = []
+
+    def add(*finders: Callable[[ClusterFacts], Iterable[Finding]], source: ClusterFacts = facts) -> None:
+        for find in finders:
+            found.extend(findings_until_unread(find, source))
+
+    add(lambda _: cluster_findings(facts, members), pending_start_findings, run_findings, write_failure_findings)
+    add(urgent_storage_findings, source=storage_facts or facts)
+    if storage_facts:
+        add(_confirmed_storage_findings, source=storage_facts)
+    add(daemon_findings)
+    add(stalled_daemon_findings, source=storage_facts or facts)
     if any(node.has(HA) for node in facts.responding_nodes):
-        found += (*ha_findings(facts, members), *stopped_ha_guest_findings(facts))
-    found += failback_findings(facts)
+        add(lambda _: ha_findings(facts, members), stopped_ha_guest_findings)
+    add(failback_findings)
     if any(node.has(REPLICATION) for node in facts.responding_nodes):
-        found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
-    found += stale_lock_findings(facts)
-    found += (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts))
-    found += endangered_guest_findings(facts)
+        add(lambda _: replication_findings(facts, members, rpo_seconds=rpo_seconds))
+    add(stale_lock_findings)
+    add(lambda _: (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts)))
+    add(endangered_guest_findings)
     blocked = [_owner(finding) for finding in found if finding.code in _CAUSES[ONBOOT_START_FAILED]]
-    found += missed_onboot_findings(facts, [int(vmid) for vmid in blocked if vmid.isdecimal()])
-    found += owed_guest_findings(facts)
-    found += leftover_test_findings(facts)
-    found += (*kernel_findings(facts), *agent_findings(facts), *last_seen_findings(facts))
+    add(lambda _: missed_onboot_findings(facts, [int(vmid) for vmid in blocked if vmid.isdecimal()]))
+    add(owed_guest_findings, leftover_test_findings, kernel_findings, agent_findings, last_seen_findings)
     found = list(with_start_first(facts, found))
     return _merge_into_failed_runs(_merge_consequences(with_start_as_fix(found)), stopped_runs_by_guest(facts))
 

@@ -43,7 +43,7 @@ def test_a_node_that_is_not_in_the_inventory_is_unread() -> None:
 
     assert not node.responded
     for seen in (node.quorum, node[HA].files):
-        with pytest.raises(Unread, match="pve09: it is not listed"):
+        with pytest.raises(Unread, match="pve09 is not listed"):
             _ = seen.value
 
 
@@ -95,4 +95,4 @@ def test_a_path_in_the_subject_of_a_finding_names_an_observation_of_its_section(
     world = make_storage_world(1)
 
     assert [seen.is_read for seen in observations_at(world.facts(section).nodes[0], (path,))][:1] == [True]
-    assert list(observations_at(world.facts().nodes[0], (path,))) == []
+    assert list(observations_at(world.facts(section).nodes[0].without(section), (path,))) == []

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from pvefleet.cluster.verdict import Check
+from pvefleet.cluster.verdict import Check, evaluate
 from pvefleet.core.evidence import Proof
 from pvefleet.engine import journal_copies, planning, runs, scheduler
 from pvefleet.engine.acceptance import Accept
@@ -121,7 +121,9 @@ class Gate:
         for fault in faults:
             fault(state)
         facts = state.poll(self.step)
-        found = {name: verdict.why for name, check in self.checks.items() if not (verdict := check(facts)).met}
+        found = {
+            name: verdict.why for name, check in self.checks.items() if not (verdict := evaluate(check, facts)).met
+        }
         if not isinstance(self.step, DecisionStep) and self.step.is_done(facts):
             found[DONE] = "the step is already done"
         return found

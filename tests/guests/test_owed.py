@@ -193,7 +193,7 @@ def test_discarding_the_hold_of_an_existing_guest_needs_the_confirmation_text(
 
 
 def test_discard_has_nothing_to_do_for_a_vmid_without_a_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    operator = StageOperator(stage_with_owed_guests(tmp_path), monkeypatch).or_none
+    operator = StageOperator(stage_with_owed_guests(tmp_path), monkeypatch)
 
     operator.type("fab guest.start 101,999 --discard")
     assert (operator.last.exit_code, operator.last.steps) == (0, ())

@@ -70,7 +70,7 @@ def test_a_replica_that_would_use_the_pool_reserve_is_refused_unless_accepted(ch
 def test_replication_and_migration_apply_the_same_free_space_limit(free_gib: float, *, fits: bool) -> None:
     facts = cluster(free_gib).replication(ZFS)
     view = replication_view(facts)
-    needs = needs_from_config(100, "qemu", view.configs[100], view.storages or {})
+    needs = needs_from_config(100, "qemu", view.configs[100], view.storages.value)
 
     migration = target_node(facts, "pve03").capacity_problem(needs, start=False, source=pools_by_node(facts)["pve01"])
     replication = list(capacity_findings(facts, [JobPlace("100-0", "pve01", "pve03")]))

@@ -117,7 +117,7 @@ printf '%s\\tkeep\\ttoday\\n' "$@"
     def read(listing: Path, status: int = 0) -> ZfsReferences | None:
         environment = {"PATH": f"{tmp_path}:/usr/bin:/bin", "LISTING": str(listing), "STATUS": str(status)}
         result = subprocess.run(["/bin/sh", "-c", script], capture_output=True, env=environment, check=False)
-        return references(result.stdout, result.returncode).value
+        return references(result.stdout, result.returncode).or_none
 
     found = read(FIXTURES / "zfs-list-unfiltered.out")
     assert found is not None

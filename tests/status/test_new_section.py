@@ -14,7 +14,6 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.pve.acme import ACME
 from pvefleet.facts.section import ParsedSection, SectionNotRequested
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.findings.kind import Kind
@@ -43,7 +42,7 @@ DEGRADED = Kind(
 
 def pool_findings(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.responding_nodes:
-        for name, health in node[POOLS].value or ():
+        for name, health in node[POOLS].value:
             if health != "ONLINE":
                 yield DEGRADED.finding(node.name, f"pool {name} is {health}")
 
@@ -84,16 +83,6 @@ def test_a_health_check_that_reads_an_undeclared_section_raises(monkeypatch: pyt
     add(replace(CHECK, reads=()), monkeypatch)
 
     with pytest.raises(SectionNotRequested, match="example"):
-        run_checks(fleet_of(cluster()))
-
-
-def test_a_check_that_reads_an_undeclared_section_by_attribute_raises(monkeypatch: pytest.MonkeyPatch) -> None:
-    add(
-        HealthCheck(lambda facts: [DEGRADED.finding(node.name, "") for node in facts.nodes if node[ACME].is_read]),
-        monkeypatch,
-    )
-
-    with pytest.raises(SectionNotRequested, match="acme"):
         run_checks(fleet_of(cluster()))
 
 

@@ -127,11 +127,9 @@ def were_expected_votes_reset(facts: ClusterFacts, *, votes: int) -> bool:
 
 def are_nodes_quorate(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     """Check that every node in *names* is quorate."""
-    views = {node.name: node.quorum.or_none for node in facts.nodes}
+
     for name in names:
-        status = views.get(name)
-        if status is None:
-            return unmet(f"the quorum state of {name} is unknown")
+        status = facts.node(name).quorum.value
         if not status.quorate:
             return unmet(f"{name} is not quorate")
     return MET

@@ -170,11 +170,7 @@ def no_native_restore_runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verd
     Such a task can outlive the script that started it. When it fails, it deletes the configuration and the volumes of
     the VMID by name, whichever guest they belong to by then.
     """
-    owner = facts.responding_node(node)
-    marks = owner.get(GUEST_MARKS) if owner else None
-    if marks is None or not marks.tasks.is_read:
-        return unmet(f"the running tasks on {node} could not be read")
-    for task in marks.tasks.value:
+    for task in facts.node(node)[GUEST_MARKS].tasks.value:
         if task.upid.type in ("qmrestore", "vzrestore") and task.upid.id == str(vmid):
             return unmet(f"the Proxmox VE task that restores guest {vmid} is still running on {node}")
     return MET

@@ -26,9 +26,7 @@ _TIMEOUT = 30.0
 
 def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled: bool) -> Verdict:
     """Check that *node* shows all these jobs as disabled, or all as enabled."""
-    config = facts.node(node)[REPLICATION_CONFIG].jobs.or_none
-    if config is None:
-        return unmet(f"the replication jobs could not be read on {node}")
+    config = facts.node(node)[REPLICATION_CONFIG].jobs.value
     others = [job.id for job in config.jobs if job.id in jobs and job.disabled != disabled]
     state = "enabled" if disabled else "disabled"
     return unmet(f"replication job {listed(others)} is still {state}") if others else MET
