@@ -24,8 +24,11 @@ _VOLATILE = re.compile(
 )
 _NEVER_SHOWN = re.compile(
     r"/etc/(?:pve/(?:nodes/[^/]+/)?priv/|cron|wireguard/|ppp/|ssl/private/|g?shadow|environment|profile).*"
-    r"|.*(?:\.key|\.keyring|\.pem|\.crt|\.p12|_passwd|secrets?|credentials?)"
+    r"|.*(?:\.key|/authkey|\.keyring|\.pem|\.crt|\.p12|_passwd|secrets?|credentials?)"
 )
+_NOT_TEXT = re.compile(r"[\x01-\x08\x0e-\x1a\x1c-\x1f\ufffd]")
+_MAX_NOT_TEXT_SHARE = 0.1
+"""In a random key, about half of the characters are not text. In a text with a legacy encoding, a few are."""
 _GUEST = re.compile(r"/etc/pve/nodes/[^/]+/(?:qemu-server|lxc)/(\d+)\.conf")
 _GUEST_STATE = re.compile(r"(?:lock|parent|vmgenid|vmstate|running\w+|digest):")
 _LINE_END = re.compile(r"\n|(?<=\r)(?!\n)")
@@ -60,7 +63,7 @@ def key_of_file(path: str) -> Key:
 
 def file_value(path: str, data: bytes, *, is_readable: bool, access: str = "", changed_at: float = 0.0) -> Value:
     """Return the value of a file. *is_readable* says whether its permissions allow showing the content."""
-    if b"\0" in data or data.startswith(b"#!"):
+    if _is_binary(data) or data.startswith(b"#!"):
         return Value(checksum_of(data), None, access, changed_at)
     lines = list(_settings(path, data.decode("utf-8", "backslashreplace")))
     content = "\n".join(lines).encode()
@@ -69,6 +72,13 @@ def file_value(path: str, data: bytes, *, is_readable: bool, access: str = "", c
     # The token of corosync is a timeout, and its key is in another file.
     shown = lines if path.endswith("/corosync.conf") else map(without_secrets, lines)
     return Value(checksum_of(content), tuple(shown), access, changed_at)
+
+
+def _is_binary(data: bytes) -> bool:
+    if b"\0" in data:
+        return True
+    text = data.decode(errors="replace")
+    return len(_NOT_TEXT.findall(text)) > _MAX_NOT_TEXT_SHARE * len(text)
 
 
 def _settings(path: str, text: str) -> Iterator[str]:

@@ -73,6 +73,23 @@ def test_line_endings_that_changed_are_a_visible_change():
     assert (unix.lines, windows.lines) == (("a b",), ("a b\\r",))
 
 
+@pytest.mark.parametrize("length", [32, 256])
+def test_readable_binary_key_without_a_nul_byte_does_not_leave_the_node(length: int):
+    keys = [key for seed in range(500) if b"\0" not in (key := Random(seed).randbytes(length))]
+
+    assert {file_value("/etc/example/seed", key, is_readable=True).lines for key in keys} == {None}
+
+
+def test_corosync_key_in_plain_text_does_not_leave_the_node():
+    assert file_value("/etc/corosync/authkey", b"kiwi plum\n" * 20, is_readable=True).lines is None
+
+
+def test_text_in_a_legacy_encoding_is_shown():
+    value = file_value("/etc/example.conf", "location Zürich, rack 12\n".encode("latin-1"), is_readable=True)
+
+    assert value.lines == ("location Z\\xfcrich, rack 12",)
+
+
 def test_agent_does_not_read_an_unchanged_file_again_but_notices_a_change(node, monkeypatch):
     node.record(later=60)
     node.write("/etc/hostname", "other\n")
