@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 
 from pvefleet.cluster.changes.describe import describe
 from pvefleet.cluster.changes.model import Change, cluster_changes, differences
+from pvefleet.diagnosis.changes.expected_differences import without_expected_differences
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, is_same
 from pvefleet.facts.changes.section import NodeChanges
 from pvefleet.facts.guests.actions import GuestAction
@@ -140,7 +141,7 @@ def difference_rows(
     states: Mapping[str, NodeChanges], nodes: Sequence[str], unhealthy: Collection[str]
 ) -> Iterator[DifferenceRow]:
     """Yield where each of *nodes* differs from the healthy nodes, or from all others if none is healthy."""
-    states = _without_common_items(states)
+    states = _without_common_items(without_expected_differences(states))
     healthy = [name for name in states if name not in unhealthy] or list(states)
     reported: set[tuple[Key, str, tuple[str, ...]]] = set()
     for node in sorted(states.keys() & set(nodes), key=lambda name: (name not in unhealthy, name)):

@@ -12,7 +12,7 @@ import pytest
 from pvefleet.app.registry import view_of
 from pvefleet.core.errors import UsageError
 from pvefleet.diagnosis.changes.report import SECTIONS
-from pvefleet.facts.changes.items import ItemKind, Key, Transition, plain_value
+from pvefleet.facts.changes.items import ItemKind, Key, Transition, Value, plain_value
 from pvefleet.facts.replay import recording
 from pvefleet.facts.replay.anonymize.poll import anonymize_poll
 from pvefleet.facts.replay.anonymize.pseudonyms import Pseudonyms
@@ -27,6 +27,8 @@ from tests.support.node_tree import DAY, NodeTree
 pytestmark = pytest.mark.slow
 
 GUEST = "nodes/pve01/qemu-server/{}.conf"
+AUTHKEY, KNOWN_HOSTS, BACKUP_LOGS = "/etc/corosync/authkey", "/etc/ssh/ssh_known_hosts", "/var/log/vzdump"
+CLUSTER_LINK = plain_value(["link to /etc/pve/priv/known_hosts"])
 
 
 @pytest.fixture
@@ -157,6 +159,55 @@ def test_two_unhealthy_nodes_are_compared_with_the_healthy_one(world):
     report = cluster_changes(fleet_of(world))
     assert report.status_problems >= 2
     assert [(row.node, row.siblings) for row in report.differences] == [("pve02", ("pve01",)), ("pve03", ("pve01",))]
+
+
+def set_up_as_proxmox_does(world: World) -> None:
+    """Let pve01 create the cluster and run a backup, and let the other nodes join."""
+    for name, node in world.nodes.items():
+        node.items[Key(ItemKind.FILE, AUTHKEY)] = Value(
+            "key", None, f"{'0400' if name == 'pve01' else '0644'} root:root"
+        )
+    world["pve01"].items[Key(ItemKind.FILE, KNOWN_HOSTS)] = CLUSTER_LINK
+    world["pve01"].items[Key(ItemKind.FILE, BACKUP_LOGS)] = Value("directory", ("directory",), "0755 root:root")
+
+
+@pytest.mark.parametrize("size", [2, 3])
+def test_founding_node_does_not_differ_from_the_nodes_that_joined(size):
+    world = World(size)
+    set_up_as_proxmox_does(world)
+
+    assert cluster_changes(fleet_of(world)).differences == ()
+
+
+@pytest.mark.parametrize(
+    ("node", "path", "value", "summary"),
+    [
+        ("pve01", AUTHKEY, Value("other", None, "0400 root:root"), "differs from pve02, pve03"),
+        ("pve02", AUTHKEY, Value("other", None, "0644 root:root"), "differs from pve01, pve03"),
+        (
+            "pve02",
+            AUTHKEY,
+            Value("key", None, "0666 root:root"),
+            "0666 root:root, but 0400 or 0644 root:root on pve01, pve03",
+        ),
+        ("pve01", KNOWN_HOSTS, plain_value(["pve02 ssh-rsa old"]), "does not exist on pve02, pve03"),
+        ("pve01", BACKUP_LOGS, Value("file", (), "0755 root:root"), "does not exist on pve02, pve03"),
+    ],
+)
+def test_deviation_from_the_setup_of_proxmox_is_a_difference(world, node, path, value, summary):
+    set_up_as_proxmox_does(world)
+    world[node].items[Key(ItemKind.FILE, path)] = value
+
+    rows = cluster_changes(fleet_of(world)).differences
+
+    assert [(row.node, row.name, row.summary) for row in rows] == [(node, path, summary)]
+
+
+def test_known_hosts_link_that_only_one_node_lacks_is_a_difference(world):
+    for name in ("pve01", "pve02"):
+        world[name].items[Key(ItemKind.FILE, KNOWN_HOSTS)] = CLUSTER_LINK
+
+    assert [(row.node, row.name) for row in cluster_changes(fleet_of(world)).differences] == [("pve03", KNOWN_HOSTS)]
 
 
 def test_two_nodes_differ_from_each_other_only_once():
