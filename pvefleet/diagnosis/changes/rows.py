@@ -20,8 +20,9 @@ _REWRITTEN = re.compile(
     r"/etc/pve/(?:replication\.cfg|priv/(?:authorized_keys|known_hosts)|nodes/[^/]+/ssh_known_hosts)"
     r"|/etc/ssh/ssh_known_hosts|/root/\.ssh/authorized_keys|/tmp|/var/(?:tmp|log|lib)(?:/.*)?"
     r"|/etc/ssh/(?:pvefleet(?:/.*)?|sshd_config\.d/00-pvefleet\.conf)"
+    r"|/etc/subscription|/etc/apt/(?:apt\.conf\.d/76pveproxy|auth\.conf\.d/(?:pve|ceph)\.conf)"
 )
-"""A migration, a boot or the installation of the agent writes these files, or sets their permissions."""
+"""A migration, a boot, pveupdate or the agent's installation writes these files, or sets their permissions."""
 
 
 @dataclass(frozen=True, slots=True)

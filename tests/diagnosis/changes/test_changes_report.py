@@ -210,6 +210,24 @@ def test_known_hosts_link_that_only_one_node_lacks_is_a_difference(world):
     assert [(row.node, row.name) for row in cluster_changes(fleet_of(world)).differences] == [("pve03", KNOWN_HOSTS)]
 
 
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/etc/apt/apt.conf.d/76pveproxy",
+        "/etc/subscription",
+        "/etc/apt/auth.conf.d/pve.conf",
+        "/etc/apt/auth.conf.d/ceph.conf",
+    ],
+)
+def test_file_that_the_daily_update_writes_is_routine_unless_its_content_is_known_to_have_changed(world, path):
+    world["pve01"].transitions.append(replace(edit(path, NOW), before=None, origin=""))
+    world["pve02"].transitions.append(edit(path, NOW))
+
+    rows = cluster_changes(fleet_of(world)).changes
+
+    assert {row.node: row.is_routine for row in rows} == {"pve01": True, "pve02": False}
+
+
 def test_two_nodes_differ_from_each_other_only_once():
     world = World(2)
     world["pve02"].items[Key(ItemKind.PACKAGE, "htop")] = plain_value(["3.4"])
