@@ -18,7 +18,7 @@ SECRET = re.compile(r"<secret:[0-9a-f]+>")
 _VOLATILE = re.compile(
     r"/etc/(?:adjtime|issue|mtab|ld\.so\.cache|\.pwd\.lock|\.updated|\.git|\.etckeeper|blkid\.tab|lvm/(?:archive|backup|cache)"
     r"|zfs/(?:zpool\.cache|zfs-list\.cache|exports\.d)|exports\.d/zfs\.exports.*|ssl/certs|rc.\.d|console-setup"
-    r"|pve/(?:ha/(?:manager_status|crm_commands)|nodes/[^/]+/lrm_status|authkey\.pub.*|priv/(?:authkey\.key|lock)"
+    r"|pve/(?:ha/(?:manager_status|crm_commands)|nodes/[^/]+/lrm_status|authkey\.pub.*|priv/(?:authkey\.key|lock|jobs)"
     r"|pvefleet[^/]*|__version__))(?:/.*)?"
     r"|.*(?:-|~|\.sw[a-p]|\.dpkg-[a-z]+|\.ucf-[a-z]+|\.tmp\.\d+)|.*/pvefleet-[^/]*|/usr/local/sbin/pvefleet.*"
 )

@@ -12,6 +12,7 @@ from pathlib import Path
 from pvefleet.facts.changes import journal_on_node
 from pvefleet.facts.changes.backups_on_node import backed_up_values, recent_backups
 from pvefleet.facts.changes.document import NodeChanges, encode, with_values
+from pvefleet.facts.changes.file_content import is_volatile
 from pvefleet.facts.changes.items import ItemKind, Key, Observation, Transition, Value
 from pvefleet.facts.changes.packages_on_node import logged_versions
 from pvefleet.facts.changes.scan_on_node import part_of, scan
@@ -39,6 +40,10 @@ def node_report(root: Path, now: float) -> NodeChanges:
         except (OSError, ValueError, LookupError, TypeError) as error:
             unread[f"backup {backups.pop(at).name}"] = str(error)
     observations = [seen for seen in observations if part_of(seen.key) not in unread]
+    # An older agent may have recorded files that the scan now skips.
+    observations = [
+        seen for seen in observations if not (seen.key.kind is ItemKind.FILE and is_volatile(seen.key.name))
+    ]
     keys = items.keys() | {seen.key for seen in observations}
     # A record from a clock that was ahead must not sort after the present.
     latest = max([now, *(seen.at for seen in observations)])

@@ -90,6 +90,23 @@ def test_text_in_a_legacy_encoding_is_shown():
     assert value.lines == ("location Z\\xfcrich, rack 12",)
 
 
+def test_run_of_a_realm_sync_job_is_no_change(node):
+    node.record()
+    state = '{"upid":"UPID:pve03:00000F10:00007E49:6B3BAA54:auth-realm-sync:corp:root@pam:","node":"pve03"}'
+    node.write_shared("priv/jobs/realm-sync-corp-sync.json", state)
+
+    assert node.state().transitions == ()
+
+
+def test_recorded_file_that_became_volatile_is_not_reported_as_deleted(node, monkeypatch):
+    node.write_shared("ha/manager_status", "{}")
+    with monkeypatch.context() as older_release:
+        older_release.setattr(scan_on_node, "is_volatile", lambda _path: False)
+        node.record()
+
+    assert node.state().transitions == ()
+
+
 def test_agent_does_not_read_an_unchanged_file_again_but_notices_a_change(node, monkeypatch):
     node.record(later=60)
     node.write("/etc/hostname", "other\n")
