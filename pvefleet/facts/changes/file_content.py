@@ -6,8 +6,11 @@ In those files, the value of each setting that may be secret is replaced by its 
 
 from __future__ import annotations
 
+import json
 import re
+from base64 import b64decode
 from collections.abc import Iterator
+from contextlib import suppress
 
 from pvefleet.facts.changes.items import ItemKind, Key, Value, checksum_of
 
@@ -23,7 +26,8 @@ _VOLATILE = re.compile(
     r"|.*(?:-|~|\.sw[a-p]|\.dpkg-[a-z]+|\.ucf-[a-z]+|\.tmp\.\d+)|.*/pvefleet-[^/]*|/usr/local/sbin/pvefleet.*"
 )
 _NEVER_SHOWN = re.compile(
-    r"/etc/(?:pve/(?:nodes/[^/]+/)?priv/|cron|wireguard/|ppp/|ssl/private/|g?shadow|environment|profile).*"
+    r"/etc/(?:pve/(?:nodes/[^/]+/)?priv/|cron|wireguard/|ppp/|ssl/private/|g?shadow|environment|profile"
+    r"|subscription).*"
     r"|.*(?:\.key|/authkey|\.keyring|\.pem|\.crt|\.p12|_passwd|secrets?|credentials?)"
 )
 _NOT_TEXT = re.compile(r"[\x01-\x08\x0e-\x1a\x1c-\x1f\ufffd]")
@@ -65,7 +69,7 @@ def file_value(path: str, data: bytes, *, is_readable: bool, access: str = "", c
     """Return the value of a file. *is_readable* says whether its permissions allow showing the content."""
     if _is_binary(data) or data.startswith(b"#!"):
         return Value(checksum_of(data), None, access, changed_at)
-    lines = list(_settings(path, data.decode("utf-8", "backslashreplace")))
+    lines = list(_settings(path, _without_embedded_state(path, data).decode("utf-8", "backslashreplace")))
     content = "\n".join(lines).encode()
     if not is_readable or len(content) > MAX_SHOWN_BYTES or _NEVER_SHOWN.fullmatch(path) or b"PRIVATE KEY" in data:
         return Value(checksum_of(content), None, access, changed_at)
@@ -79,6 +83,31 @@ def _is_binary(data: bytes) -> bool:
         return True
     text = data.decode(errors="replace")
     return len(_NOT_TEXT.findall(text)) > _MAX_NOT_TEXT_SHARE * len(text)
+
+
+def _without_embedded_state(path: str, data: bytes) -> bytes:
+    """Remove the counters and timestamps that Proxmox VE stores beside settings. Leave a damaged file as it is."""
+    with suppress(ValueError, RecursionError):
+        if path == "/etc/pve/priv/tfa.cfg":
+            # The order of the users changes with each write.
+            return json.dumps(json.loads(data, object_hook=_without_totp_counter), sort_keys=True).encode()
+        if path == "/etc/subscription":
+            return _without_check_time(data)
+    return data
+
+
+def _without_totp_counter(entry: dict[str, object]) -> object:
+    """Return a TOTP entry as it was before the first login. Each login stores its time step, to prevent a replay."""
+    return entry["totp"] if entry.keys() == {"totp", "last-count"} else entry
+
+
+def _without_check_time(subscription: bytes) -> bytes:
+    """Return the key and the details. The second line is a checksum that depends on the time of the last check."""
+    key, _checksum, encoded = subscription.split(b"\n", 2)
+    details = json.loads(b64decode(encoded))
+    if not isinstance(details, dict):
+        return subscription
+    return key + b"\n" + json.dumps(details | {"checktime": 0}, sort_keys=True).encode()
 
 
 def _settings(path: str, text: str) -> Iterator[str]:

@@ -15,6 +15,7 @@ import pytest
 from pvefleet.facts.agent.black_box import CHANGE_RECORD
 from pvefleet.facts.changes import journal_on_node, program, scan_on_node
 from pvefleet.facts.changes.file_content import SECRET, file_value, without_secrets
+from pvefleet.facts.changes.items import Value
 from pvefleet.facts.guests.actions import ACTION_TASKS, UPDATES
 from tests.support.node_tree import DAY, NodeTree
 
@@ -105,6 +106,38 @@ def test_recorded_file_that_became_volatile_is_not_reported_as_deleted(node, mon
         node.record()
 
     assert node.state().transitions == ()
+
+
+def tfa_checksum(entry: object, *, users: tuple[str, ...] = ("joe@pve", "ann@pve"), **user_state: object) -> str:
+    settings = {"users": {user: {"totp": [{"id": "1", "entry": entry}], **user_state} for user in users}}
+    return file_value("/etc/pve/priv/tfa.cfg", json.dumps(settings).encode(), is_readable=True).checksum
+
+
+def test_totp_login_is_no_change_but_a_new_secret_or_a_lockout_is():
+    before = tfa_checksum("otpauth://kiwi")
+
+    assert tfa_checksum({"totp": "otpauth://kiwi", "last-count": 7}, users=("ann@pve", "joe@pve")) == before
+    assert tfa_checksum({"totp": "otpauth://plum", "last-count": 7}) != before
+    assert tfa_checksum("otpauth://kiwi", **{"totp-locked": True}) != before
+
+
+def subscription(checktime: int, status: str = "active", key: str = "pve2c-kiwi") -> Value:
+    details = b64encode(json.dumps({"status": status, "checktime": checktime}).encode())
+    return file_value("/etc/subscription", b"%s\nsum%d\n%s\n" % (key.encode(), checktime, details), is_readable=True)
+
+
+def test_subscription_check_is_no_change_but_a_new_key_or_status_is():
+    before = subscription(1)
+
+    assert (subscription(2), before.lines) == (before, None)
+    assert before not in (subscription(2, status="expired"), subscription(2, key="pve2c-plum"))
+
+
+@pytest.mark.parametrize("path", ["/etc/subscription", "/etc/pve/priv/tfa.cfg"])
+def test_each_damaged_state_file_has_its_own_checksum(path: str):
+    damaged = (b"", b"{", b"key\nsum\nA", b"key\nsum\n" + b64encode(b"[]"), b"[" * 100_000)
+
+    assert len({file_value(path, data, is_readable=True).checksum for data in damaged}) == len(damaged)
 
 
 def test_agent_does_not_read_an_unchanged_file_again_but_notices_a_change(node, monkeypatch):
