@@ -137,6 +137,8 @@ def _change_entry(rows: Sequence[ChangeRow]) -> _Entry:
         return replace(_package_entry(rows, where), lead=at)
     notes = [f"by {newest.user}, {newest.action}"] if newest.user else []
     notes += [f"at some time since {earliest}"] if earliest != at else []
+    first = _short_time(min(row.latest for row in rows))
+    notes += [f"first at {first}"] if first != at else []
     return _Entry(at, f"{newest.item}{where}: {newest.summary}{''.join(f' ({note})' for note in notes)}", newest.lines)
 
 

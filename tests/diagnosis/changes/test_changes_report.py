@@ -228,6 +228,18 @@ def test_file_that_the_daily_update_writes_is_routine_unless_its_content_is_know
     assert {row.node: row.is_routine for row in rows} == {"pve01": True, "pve02": False}
 
 
+def test_merged_entry_shows_when_the_first_of_its_changes_happened(world, printed):
+    noon = NOW - NOW % DAY - DAY / 2
+    for name, at in (("pve01", noon + 60), ("pve02", noon + 600)):
+        world[name].transitions += [edit("/etc/apart", at), edit("/etc/together", noon)]
+
+    text = " ".join(printed().split())
+
+    first = time.strftime("%b %d %H:%M", time.localtime(noon + 60))
+    assert f"/etc/apart on pve01, pve02: changed (first at {first})" in text
+    assert "/etc/together on pve01, pve02: changed - a" in text
+
+
 def test_two_nodes_differ_from_each_other_only_once():
     world = World(2)
     world["pve02"].items[Key(ItemKind.PACKAGE, "htop")] = plain_value(["3.4"])
