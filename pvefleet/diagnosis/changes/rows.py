@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 
 from pvefleet.cluster.changes.describe import describe
 from pvefleet.cluster.changes.model import Change, cluster_changes, differences
+from pvefleet.diagnosis.changes.expected_differences import without_expected_differences
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, is_same
 from pvefleet.facts.changes.section import NodeChanges
 from pvefleet.facts.guests.actions import GuestAction
@@ -19,8 +20,9 @@ _REWRITTEN = re.compile(
     r"/etc/pve/(?:replication\.cfg|priv/(?:authorized_keys|known_hosts)|nodes/[^/]+/ssh_known_hosts)"
     r"|/etc/ssh/ssh_known_hosts|/root/\.ssh/authorized_keys|/tmp|/var/(?:tmp|log|lib)(?:/.*)?"
     r"|/etc/ssh/(?:pvefleet(?:/.*)?|sshd_config\.d/00-pvefleet\.conf)"
+    r"|/etc/subscription|/etc/apt/(?:apt\.conf\.d/76pveproxy|auth\.conf\.d/(?:pve|ceph)\.conf)"
 )
-"""A migration, a boot or the installation of the agent writes these files, or sets their permissions."""
+"""A migration, a boot, pveupdate or the agent's installation writes these files, or sets their permissions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +142,7 @@ def difference_rows(
     states: Mapping[str, NodeChanges], nodes: Sequence[str], unhealthy: Collection[str]
 ) -> Iterator[DifferenceRow]:
     """Yield where each of *nodes* differs from the healthy nodes, or from all others if none is healthy."""
-    states = _without_common_items(states)
+    states = _without_common_items(without_expected_differences(states))
     healthy = [name for name in states if name not in unhealthy] or list(states)
     reported: set[tuple[Key, str, tuple[str, ...]]] = set()
     for node in sorted(states.keys() & set(nodes), key=lambda name: (name not in unhealthy, name)):

@@ -15,6 +15,7 @@ import pytest
 from pvefleet.facts.agent.black_box import CHANGE_RECORD
 from pvefleet.facts.changes import journal_on_node, program, scan_on_node
 from pvefleet.facts.changes.file_content import SECRET, file_value, without_secrets
+from pvefleet.facts.changes.items import Value
 from pvefleet.facts.guests.actions import ACTION_TASKS, UPDATES
 from tests.support.node_tree import DAY, NodeTree
 
@@ -71,6 +72,72 @@ def test_line_endings_that_changed_are_a_visible_change():
     unix, windows = (file_value("/etc/hosts", text, is_readable=True) for text in (b"a b\n", b"a b\r\n\r\n"))
 
     assert (unix.lines, windows.lines) == (("a b",), ("a b\\r",))
+
+
+@pytest.mark.parametrize("length", [32, 256])
+def test_readable_binary_key_without_a_nul_byte_does_not_leave_the_node(length: int):
+    keys = [key for seed in range(500) if b"\0" not in (key := Random(seed).randbytes(length))]
+
+    assert {file_value("/etc/example/seed", key, is_readable=True).lines for key in keys} == {None}
+
+
+def test_corosync_key_in_plain_text_does_not_leave_the_node():
+    assert file_value("/etc/corosync/authkey", b"kiwi plum\n" * 20, is_readable=True).lines is None
+
+
+def test_text_in_a_legacy_encoding_is_shown():
+    value = file_value("/etc/example.conf", "location Zürich, rack 12\n".encode("latin-1"), is_readable=True)
+
+    assert value.lines == ("location Z\\xfcrich, rack 12",)
+
+
+def test_run_of_a_realm_sync_job_is_no_change(node):
+    node.record()
+    state = '{"upid":"UPID:pve03:00000F10:00007E49:6B3BAA54:auth-realm-sync:corp:root@pam:","node":"pve03"}'
+    node.write_shared("priv/jobs/realm-sync-corp-sync.json", state)
+
+    assert node.state().transitions == ()
+
+
+def test_recorded_file_that_became_volatile_is_not_reported_as_deleted(node, monkeypatch):
+    node.write_shared("ha/manager_status", "{}")
+    with monkeypatch.context() as older_release:
+        older_release.setattr(scan_on_node, "is_volatile", lambda _path: False)
+        node.record()
+
+    assert node.state().transitions == ()
+
+
+def tfa_checksum(entry: object, *, users: tuple[str, ...] = ("joe@pve", "ann@pve"), **user_state: object) -> str:
+    settings = {"users": {user: {"totp": [{"id": "1", "entry": entry}], **user_state} for user in users}}
+    return file_value("/etc/pve/priv/tfa.cfg", json.dumps(settings).encode(), is_readable=True).checksum
+
+
+def test_totp_login_is_no_change_but_a_new_secret_or_a_lockout_is():
+    before = tfa_checksum("otpauth://kiwi")
+
+    assert tfa_checksum({"totp": "otpauth://kiwi", "last-count": 7}, users=("ann@pve", "joe@pve")) == before
+    assert tfa_checksum({"totp": "otpauth://plum", "last-count": 7}) != before
+    assert tfa_checksum("otpauth://kiwi", **{"totp-locked": True}) != before
+
+
+def subscription(checktime: int, status: str = "active", key: str = "pve2c-kiwi") -> Value:
+    details = b64encode(json.dumps({"status": status, "checktime": checktime}).encode())
+    return file_value("/etc/subscription", b"%s\nsum%d\n%s\n" % (key.encode(), checktime, details), is_readable=True)
+
+
+def test_subscription_check_is_no_change_but_a_new_key_or_status_is():
+    before = subscription(1)
+
+    assert (subscription(2), before.lines) == (before, None)
+    assert before not in (subscription(2, status="expired"), subscription(2, key="pve2c-plum"))
+
+
+@pytest.mark.parametrize("path", ["/etc/subscription", "/etc/pve/priv/tfa.cfg"])
+def test_each_damaged_state_file_has_its_own_checksum(path: str):
+    damaged = (b"", b"{", b"key\nsum\nA", b"key\nsum\n" + b64encode(b"[]"), b"[" * 100_000)
+
+    assert len({file_value(path, data, is_readable=True).checksum for data in damaged}) == len(damaged)
 
 
 def test_agent_does_not_read_an_unchanged_file_again_but_notices_a_change(node, monkeypatch):
