@@ -18,6 +18,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 _IDENTITY = re.compile(
     r"/etc/(?:hostname|mailname|machine-id|hostid|g?shadow|aliases\.db|ssh/ssh_host_.*|iscsi/initiatorname\.iscsi"
     r"|nvme/host(?:id|nqn)|ssl/.*snakeoil.*|kernel/proxmox-boot-uuids|corosync/qdevice/.*|multipath/(?:wwids|bindings))"
+    r"|/etc/(?:subscription|apt/auth\.conf\.d/(?:pve|ceph)\.conf)"
     r"|/root/\.ssh/(?:id_.*|known_hosts.*)"
 )
 """Every node has its own content in these files."""

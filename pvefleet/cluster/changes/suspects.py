@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
 
+from pvefleet.cluster.changes.expected_differences import without_expected_differences
 from pvefleet.cluster.changes.model import Change, Difference, changed_lines, cluster_changes, differences
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.facts.changes.items import ItemKind, Key, is_same
@@ -77,8 +78,9 @@ def suspects(
 ) -> list[Change | Difference]:
     """Return the likeliest suspects first. *healthy* are the nodes on which nothing of this kind fails."""
     candidates = _scored_changes(states, failure)
+    comparable = without_expected_differences(states)
     for node in (node for node in failure.nodes if node in states):
-        for difference in differences(states, node, sorted(healthy)):
+        for difference in differences(comparable, node, sorted(healthy)):
             relevance = _relevance(difference.key, changed_lines(difference.usual, difference.value), failure)
             if known := candidates.get((node, difference.key)):
                 # Without a former value, the value on the other nodes says more than the time.

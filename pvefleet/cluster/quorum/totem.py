@@ -49,7 +49,7 @@ class TotemTimers:
 
 @dataclass(frozen=True, slots=True)
 class Timers:
-    """The times in seconds that procedures wait for on this cluster. docs/corosync.md has the formulas.
+    """The times in seconds that procedures wait for on this cluster. docs/design.md has the formulas.
 
     Attributes:
         token, consensus: the effective values.

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from pvefleet.cluster.changes.describe import describe
+from pvefleet.cluster.changes.expected_differences import without_expected_differences
 from pvefleet.cluster.changes.model import Change, cluster_changes, differences
-from pvefleet.diagnosis.changes.expected_differences import without_expected_differences
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, is_same
 from pvefleet.facts.changes.section import NodeChanges
 from pvefleet.facts.guests.actions import GuestAction

@@ -10,9 +10,12 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.registry import view_of
+from pvefleet.cluster.changes.suspects import suspects
 from pvefleet.core.errors import UsageError
+from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.diagnosis.changes.report import SECTIONS
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, Value, plain_value
+from pvefleet.facts.changes.section import CHANGES
 from pvefleet.facts.replay import recording
 from pvefleet.facts.replay.anonymize.poll import anonymize_poll
 from pvefleet.facts.replay.anonymize.pseudonyms import Pseudonyms
@@ -169,6 +172,23 @@ def set_up_as_proxmox_does(world: World) -> None:
         )
     world["pve01"].items[Key(ItemKind.FILE, KNOWN_HOSTS)] = CLUSTER_LINK
     world["pve01"].items[Key(ItemKind.FILE, BACKUP_LOGS)] = Value("directory", ("directory",), "0755 root:root")
+
+
+def test_what_proxmox_sets_up_on_the_founding_node_is_no_suspect():
+    world = World(3)
+    set_up_as_proxmox_does(world)
+    states = {node.name: node[CHANGES].value for node in world.facts(CHANGES).nodes}
+    failure = Failure(ObjectKind.SERVICE, "corosync", ("pve01",), (f"cannot read {AUTHKEY}",))
+
+    assert suspects(states, failure, ("pve02", "pve03")) == []
+
+
+def test_the_subscriptions_of_two_nodes_are_no_difference():
+    world = World(2)
+    for name, node in world.nodes.items():
+        node.items[Key(ItemKind.FILE, "/etc/subscription")] = Value(f"key of {name}", None, "0640 root:www-data")
+
+    assert cluster_changes(fleet_of(world)).differences == ()
 
 
 @pytest.mark.parametrize("size", [2, 3])
