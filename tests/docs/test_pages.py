@@ -22,13 +22,10 @@ from lab.cli import demo_task
 from lab.cli import ns as lab
 from pvefleet.app.program import NodeProgram
 from pvefleet.app.ssh_program import SshProgram
-from pvefleet.core import advice
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import OnResume, Step
 from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.guests.steps.guest_lanes import PlacedGuest
-from tests.support.outcomes import advice_after_success
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = sorted((ROOT / "docs").glob("*.md"))
@@ -179,18 +176,6 @@ def test_manual_calls_the_program_pvefleet_instead_of_fab_or_inv(page: Path) -> 
     assert re.findall(r"(?:`|^|\$ |/)(?:fab|inv) [^`\n]*", re.sub(r"<!--.*?-->", "", page.read_text()), re.M) == []
 
 
-def test_example_in_the_procedures_guide_suggests_a_command() -> None:
-    page = (ROOT / "docs/procedures.md").read_text()
-    (example,) = [token.content for token in tokens(page) if token.info == "python"]
-    names = dict(vars(advice))
-    exec(compile(example, "example", "exec"), names)
-    procedure = type("Example", (), {"advice": names["advice"]})()
-
-    steps = advice_after_success(procedure, PlacedGuest(100, "qemu", "pve01"))
-
-    assert [step.arguments for step in steps] == [("guest.console", "100")]
-
-
 def test_procedures_guide_names_every_member_of_the_interface() -> None:
     page = (ROOT / "docs/procedures.md").read_text()
     members = {*vars(Procedure), *Procedure.__annotations__}
@@ -201,10 +186,10 @@ def test_procedures_guide_names_every_member_of_the_interface() -> None:
     assert sorted(name for name in members if not name.startswith("_") and f"`{name}`" not in page) == []
 
 
-def test_example_procedure_in_the_contributing_guide_passes_its_example_test(tmp_path: Path) -> None:
-    examples = [token.content for token in tokens((ROOT / "CONTRIBUTING.md").read_text()) if token.info == "python"]
+def test_example_procedure_in_the_procedures_guide_passes_its_example_test(tmp_path: Path) -> None:
+    page = (ROOT / "docs/procedures.md").read_text()
     names: dict[str, Any] = {"__name__": __name__}
-    for example in (text for text in examples if "class Boot(" in text or "def test_boot_" in text):
+    for example in (token.content for token in tokens(page) if token.info == "python"):
         exec(compile(example, "example", "exec", dont_inherit=True), names)
 
-    names["test_boot_starts_the_guest_on_its_owner"](tmp_path)
+    names["test_protect_sets_the_option_on_the_owner"](tmp_path)
