@@ -178,8 +178,8 @@ class ShutdownCluster(Procedure[Premise]):
         for node in facts.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
-            tasks = node[GUEST_MARKS].tasks.or_none
-            if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLE_TASKS}):
+            tasks = node[GUEST_MARKS].tasks.or_else(())
+            if busy := sorted({task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS}):
                 yield SITE_TASKS_RUNNING.finding(
                     node.name, f"tasks are still running on {node.name}: {', '.join(busy)}"
                 )

@@ -361,7 +361,7 @@ class StartCluster(Procedure[Premise]):
             return {}
         left_ignored = {guest.vmid for guest in ha.kept if guest.is_ignored}
         before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
-        resources = build_ha_model(facts).resources.or_else({})
+        resources = build_ha_model(facts).resources.value
         found = {guest.vmid: resources.get(sid_of(guest)) for guest in guest_inventory(facts).guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}

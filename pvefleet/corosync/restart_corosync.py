@@ -73,7 +73,7 @@ def migration_sources(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
             continue
         # A task that was ended by a power failure stays in the list until the next task starts.
         booted = node[HA].clock - node.machine.value.uptime if node.has(HA) and node.machine.or_none else 0.0
-        guests = [str(migration.vmid) for migration in migrations.or_else(()) if migration.since >= booted]
+        guests = [str(migration.vmid) for migration in migrations.value if migration.since >= booted]
         if guests:
             subject = f"guest {guests[0]} is" if len(guests) == 1 else f"guests {', '.join(guests)} are"
             yield node.name, f"{subject} being migrated from {node.name}"

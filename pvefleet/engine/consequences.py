@@ -77,7 +77,7 @@ def maintenance_mode(node: str, *, enabled: bool) -> Consequences:
 
 def with_resources(ha: HaModel, updates: Iterable[ResourceUpdate]) -> HaModel:
     """Return the HA model after *updates*. A resource that gets a new state is no longer in error."""
-    resources, services = dict(ha.resources.or_else({})), dict(ha.services)
+    resources, services = dict(ha.resources.value), dict(ha.services)
     for update in updates:
         if update.if_present and update.sid not in resources:
             continue

@@ -70,6 +70,8 @@ from pvefleet.guests.steps.pending_imports import unread_import_findings
 from pvefleet.ha import release_guests
 from pvefleet.ha.release_guests import ResourceInError
 
+_NOT_RECORDED = "not recorded for the failback: the record of owed starts could not be read"
+
 
 @dataclass(frozen=True, slots=True)
 class Premise:
@@ -181,6 +183,7 @@ class Failover(Procedure[Premise]):
                 facts, self.wish.start, self.wish.lost, going, selector=self.wish.guests, now=cluster_time(facts)
             ),
             *impact_line("not moved by this run", staying),
+            *((_NOT_RECORDED,) if premise.owed is None else ()),
             data_loss.failover_loss(going, last_possible_write(facts, self.wish)),
         )
 

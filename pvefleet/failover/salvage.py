@@ -256,7 +256,7 @@ def _blocked_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[t
         owner, conf = view.node_of(vmid), view.configs.get(vmid)
         if pool is None or conf is None or owner == node:
             continue
-        datasets = replicated_datasets(vmid, conf, view.storages.or_else({})).values()
+        datasets = replicated_datasets(vmid, conf, view.storages.value).values()
         present, owner_pool = [name for name in datasets if name in pool.datasets], pool_of(facts, owner)
         is_expected = present or vmid in replicated
         unavailable = pool.unavailable(datasets) if is_expected else unavailable_for_guest(facts, node, vmid)

@@ -51,7 +51,7 @@ def start_findings(facts: ClusterFacts, guests: Sequence[Guest]) -> Iterator[Fin
 
 def _data_time(facts: ClusterFacts, guest: Guest) -> int:
     """Return the time of a held guest's data. An original is outdated once a standby has run the guest."""
-    held = hold.held_guests(facts).or_else({})[guest.vmid]
+    held = hold.held_guests(facts).value[guest.vmid]
     return held.data_time if held.from_backup or other_site.takeover_of(facts, guest) else 0
 
 

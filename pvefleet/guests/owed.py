@@ -121,7 +121,7 @@ def was_restored_from(facts: ClusterFacts, vmid: int, node: str) -> bool:
 
 def left_volumes(facts: ClusterFacts, vmid: int, node: str) -> tuple[str, ...]:
     """Return the IDs of the local volumes that such a guest had on *node*."""
-    return _record(facts, OWED_STARTS).or_else({})[vmid].volumes if was_restored_from(facts, vmid, node) else ()
+    return _record(facts, OWED_STARTS).value[vmid].volumes if was_restored_from(facts, vmid, node) else ()
 
 
 def may_have_migrated(facts: ClusterFacts, vmid: int, node: str, *, since: float) -> bool:

@@ -134,7 +134,7 @@ def missed_onboot_findings(facts: ClusterFacts, explained: Collection[int] = ())
             continue
         if is_start_pending(facts) or not is_pmxcfs_writable(facts, node=node.name).met:
             continue
-        exempt = {*explained, *held_guests(facts).or_else(()), *_running_guests(facts)}
+        exempt = {*explained, *held_guests(facts).value, *_running_guests(facts)}
         exempt.update(resource.vmid for resource in resources)
         exempt.update(start.vmid for start in states.failed_starts)
         if vmids := [vmid for vmid in states.missed_guests if vmid not in exempt]:

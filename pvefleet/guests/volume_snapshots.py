@@ -42,7 +42,7 @@ class DiskSnapshot:
 def storage_listings(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
     """Return the listings of a node's storages, or none if they were not read."""
     member = facts.responding_node(node)
-    return (member[VOLUMES].or_none if member else None) or ()
+    return member[VOLUMES].or_else(()) if member else ()
 
 
 def listed_places(listing: StorageVolumes) -> frozenset[Place]:

@@ -271,7 +271,7 @@ def _arming_starts_guests(facts: ClusterFacts) -> bool:
 def _pending_changes(facts: ClusterFacts, view: HaModel) -> Iterator[GuestPromise]:
     """Yield the requested state of each HA resource that is known to differ from it. HA skips resources in error."""
     for present in guest_state.promise_unchanged(guest_inventory(facts).guests):
-        resource, service = view.resources.or_else({}).get(present.sid), view.services.get(present.sid)
+        resource, service = view.resources.value.get(present.sid), view.services.get(present.sid)
         if resource is None or resource.state == IGNORED or (service and service.state == "error"):
             continue
         if (settings_of(resource).state == STARTED) != present.running:

@@ -160,7 +160,7 @@ def armed_model(ha: HaModel, left_ignored: Sequence[str] = ()) -> HaModel:
     ha = replace(ha, manager=replace(ha.manager, disarm=None) if ha.manager else None)
     if not saved_states.has_saved_states(ha):
         return ha
-    ignored = (sid for sid, resource in ha.resources.or_else({}).items() if resource.state == "ignored")
+    ignored = (sid for sid, resource in ha.resources.value.items() if resource.state == "ignored")
     return with_resources(ha, (ResourceUpdate(sid, "started") for sid in ignored if sid not in left_ignored))
 
 

@@ -67,7 +67,7 @@ def guests_to_keep(facts: ClusterFacts) -> tuple[KeptGuest, ...]:
 
 def _endangered(facts: ClusterFacts, ha: HaModel) -> dict[str, str]:
     """Map each resource that HA may migrate over its unreplicated data to the node that has the data."""
-    sids = {resource.vmid: sid for sid, resource in ha.resources.or_else({}).items()}
+    sids = {resource.vmid: sid for sid, resource in ha.resources.value.items()}
     moves = sorted({(move.vmid, move.node) for move in moves_when_armed(ha)})
     return {sids[vmid]: node for vmid, node in moves if unsalvaged.data_at_stake(facts, vmid, node)}
 

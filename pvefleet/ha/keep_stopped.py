@@ -34,9 +34,7 @@ def ignored_resources_that_would_start(facts: ClusterFacts) -> tuple[str, ...]:
         return ()
     stopped = {guest.vmid for guest in guest_inventory(facts).guests if guest.state is GuestState.STOPPED}
     ignored = (
-        sid
-        for sid, resource in ha.resources.or_else({}).items()
-        if resource.state == IGNORED and resource.vmid in stopped
+        sid for sid, resource in ha.resources.value.items() if resource.state == IGNORED and resource.vmid in stopped
     )
     return tuple(sorted(sid for sid in ignored if sid in ha.services and ha.services[sid].state in _STARTING_STATES))
 

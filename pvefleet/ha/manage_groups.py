@@ -128,7 +128,7 @@ class _ManageGroup(Procedure[Premise]):
         ha = build_ha_model(facts)
         require_group_support(ha, self.group)
         before = configured_groups(ha).get(self.group)
-        resources = ha.resources.or_else({})
+        resources = ha.resources.value
         members = frozenset(sid for sid, resource in resources.items() if resource.group == self.group)
         after, wanted = self.new_settings(facts, ha, before, members)
         changed = sorted(members.symmetric_difference(wanted))

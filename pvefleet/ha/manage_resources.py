@@ -261,9 +261,7 @@ def _missing_replica_findings(facts: ClusterFacts, ha: HaModel, changes: Sequenc
             kind, _, vmid = change.sid.partition(":")
             group = dict(change.after.options).get("group")
             added[change.sid] = HaResource(change.sid, kind, int(vmid), change.after.state, group, None, None, None, "")
-    allowed = allowed_nodes_by_sid(
-        replace(ha, resources=ha.resources.with_value({**ha.resources.or_else({}), **added}))
-    )
+    allowed = allowed_nodes_by_sid(replace(ha, resources=ha.resources.with_value({**ha.resources.value, **added})))
     for finding in ha_replica_findings(replication_view(facts), added.values(), allowed):
         yield replace(finding, acceptable=False)
 

@@ -87,7 +87,7 @@ class _ManageRule(Procedure[Premise]):
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the rule's current and new settings."""
         ha, before, after = self._change(facts)
-        unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in ha.resources.or_else({}))
+        unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in ha.resources.value)
         return Premise(
             ha_manager_node(facts, ha),
             before,

@@ -110,7 +110,7 @@ class MoveRequest:
 
         *planned_moves* maps other HA resources to the nodes to which they are going to move.
         """
-        if self.node not in build_ha_model(facts).available_nodes.or_else(()):
+        if self.node not in build_ha_model(facts).available_nodes.value:
             return f"{self.node} is not available to HA"
         for other in self.moving_sids(facts):
             if planned_moves.get(other, self.node) != self.node:
@@ -138,18 +138,18 @@ class MoveRequest:
         """Record the guest's current node and the node on which the command runs."""
         view = build_ha_model(facts)
         sid = _resolve_sid(facts, self.guest)
-        service, resource = view.services.get(sid), view.resources.or_else({}).get(sid)
+        service, resource = view.services.get(sid), view.resources.value.get(sid)
         if service is None or resource is None or view.manager is None:
             raise Refused(
                 f"the CRM does not manage {sid}", hint=pvefleet_step("check its HA state", f"{PROGRAM} ha.status")
             )
-        if self.node not in view.available_nodes.or_else(()):
+        if self.node not in view.available_nodes.value:
             state = view.node_states.get(self.node, "unknown")
             raise Refused(f"cannot move {sid} to {self.node}: the node's HA state is {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
         names = {node.name: node.pve_name for node in facts.nodes}
         along, home = _kept_together_with(facts, sid), names.get(service.node, service.node)
-        movers = filter(None, map(view.resources.or_else({}).get, (sid, *along)))
+        movers = filter(None, map(view.resources.value.get, (sid, *along)))
         stopped = {mover.sid for mover in movers if mover.state in ("stopped", "disabled")}
         state = "stopped" if sid in stopped else "started"
         stopped_along = tuple(other for other in along if other in stopped)
@@ -295,13 +295,13 @@ def _why_ha_moves_it_back(view: HaModel, rule: Constraint, sid: str, node: str) 
             if rule.strict
             else _failback_reason(view, rule, sid)
         )
-    online = {name for name in allowed if name in view.available_nodes.or_else(())}
+    online = {name for name in allowed if name in view.available_nodes.value}
     best = max((priorities.get(name, 0) for name in online), default=0)
     return _failback_reason(view, rule, sid) if priorities.get(node, 0) < best else ""
 
 
 def _failback_reason(view: HaModel, rule: Constraint, sid: str) -> str:
-    resource = view.resources.or_else({}).get(sid)
+    resource = view.resources.value.get(sid)
     if rule.failback is False or (resource is not None and resource.failback is False):
         return ""
     return f"{_label(rule)} prefers other nodes for {sid}, and failback is enabled"

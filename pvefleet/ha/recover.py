@@ -293,7 +293,7 @@ def _start_step(premise: Premise, current: HaSettings | None) -> ActionStep:
 
 def _has_no_other_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings) -> Verdict:
     """Check that the operator has not added the removed resource again with other settings, which must be kept."""
-    resources = build_ha_model(facts).resources.or_else({})
+    resources = build_ha_model(facts).resources.value
     if sid not in resources or has_settings(facts, sid=sid, wanted=wanted).met:
         return MET
     return failed_permanently(f"{sid} is an HA resource again, with other settings")

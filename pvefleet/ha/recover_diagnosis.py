@@ -159,7 +159,7 @@ def _relaxations_of(facts: ClusterFacts, ha: HaModel, rule: Constraint) -> Itera
     any node, or it gets one more node, which suits a guest whose disks exist only there.
     """
     before = (configured_groups if rule.kind is RuleKind.GROUP else configured_rules)(ha)[rule.name]
-    unmanaged = tuple(sid for sid in before.guests if sid not in ha.resources.or_else({}))
+    unmanaged = tuple(sid for sid in before.guests if sid not in ha.resources.value)
     if rule.kind is RuleKind.RESOURCE_AFFINITY:
         yield RuleChange(rule.name, before, before.with_options({"disable": "1"}), unmanaged)
         return
@@ -167,7 +167,7 @@ def _relaxations_of(facts: ClusterFacts, ha: HaModel, rule: Constraint) -> Itera
     if rule.positive:
         lowest = min((priority for _, priority in before.nodes), default=0)
         names = {node.name: node.pve_name for node in facts.nodes}
-        for node in sorted(ha.available_nodes.or_else(frozenset()).difference(rule.target_nodes(ha.nodes))):
+        for node in sorted(ha.available_nodes.value.difference(rule.target_nodes(ha.nodes))):
             nodes = tuple(sorted((*before.nodes, (names.get(node, node), lowest))))
             yield RuleChange(rule.name, before, replace(before, nodes=nodes), unmanaged)
 

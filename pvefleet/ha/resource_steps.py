@@ -238,5 +238,5 @@ def _describe_settings(settings: HaSettings) -> str:
 def rules_listing(view: HaModel, sids: Iterable[str]) -> Mapping[str, tuple[str, ...]]:
     """Map each rule that lists any of *sids* to those of them that it lists."""
     wanted = frozenset(sids)
-    named = {rule.id: tuple(sid for sid in rule.resources if sid in wanted) for rule in view.rules.or_else(())}
+    named = {rule.id: tuple(sid for sid in rule.resources if sid in wanted) for rule in view.rules.value}
     return {name: members for name, members in named.items() if members}

@@ -169,7 +169,7 @@ def _why_not_on_preferred(view: HaModel, rule: Constraint, sid: str, top: Sequen
         return f"prefers {preferred}"
     if not view.available_nodes.value.intersection(top):
         return f"prefers {preferred}, which is not available"
-    resource = view.resources.or_else({}).get(sid)
+    resource = view.resources.value.get(sid)
     if rule.failback is False or (resource and resource.failback is False):
         return f"prefers {preferred}, which is available, but failback is disabled"
     return f"prefers {preferred}, which is available"

@@ -156,7 +156,7 @@ def _members(facts: ClusterFacts, view: HaModel, request: RuleRequest, before: R
     sids = requested_members(facts, view, request, before.guests)
     if sids == set(before.guests):
         return before.guests
-    return tuple(sorted(sids.intersection(view.resources.or_else(()))))
+    return tuple(sorted(sids.intersection(view.resources.value)))
 
 
 def requested_members(facts: ClusterFacts, view: HaModel, request: RuleRequest, before: Collection[str]) -> set[str]:

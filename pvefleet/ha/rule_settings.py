@@ -83,7 +83,7 @@ def _nodes(nodes: tuple[tuple[str, int | None], ...]) -> tuple[tuple[str, int], 
 def with_rules(facts: ClusterFacts, view: HaModel, changes: Mapping[str, RuleSettings | None]) -> HaModel:
     """Return the HA model with these rules added or replaced. None removes the rule of that name."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    kept = tuple(rule for rule in view.rules.or_else(()) if rule.id not in changes)
+    kept = tuple(rule for rule in view.rules.value if rule.id not in changes)
     new = (_to_ha_rule(name, settings, aliases) for name, settings in changes.items() if settings)
     return replace(view, rules=view.rules.with_value((*kept, *new)))
 
@@ -110,7 +110,7 @@ def with_group(
     *guests* maps resource IDs to their new group. An empty name removes the resource from its group.
     """
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    others = {key: group for key, group in view.groups.or_else({}).items() if key != name}
+    others = {key: group for key, group in view.groups.value.items() if key != name}
     if settings:
         options = dict(settings.options)
         others[name] = HaGroup(
@@ -120,7 +120,7 @@ def with_group(
             nofailback="nofailback" in options,
             comment=options.get("comment", ""),
         )
-    resources = dict(view.resources.or_else({}))
+    resources = dict(view.resources.value)
     resources |= {
         sid: replace(resources[sid], group=group or None) for sid, group in guests.items() if sid in resources
     }

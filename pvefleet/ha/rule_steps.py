@@ -127,13 +127,13 @@ def rule_changes_for_removal(facts: ClusterFacts, view: HaModel, sids: Collectio
     ``ha-manager`` refuses to change it. Resource affinity rules come first, because the others must be consistent with
     them.
     """
-    managed = frozenset(view.resources.or_else(())).difference(sids)
+    managed = frozenset(view.resources.value).difference(sids)
     changes = []
     for name, before in configured_rules(view).items() if not view.groups.or_none else ():
         if not frozenset(sids).isdisjoint(before.guests):
             remaining = tuple(sid for sid in before.guests if sid in managed)
             after = replace(before, guests=remaining) if len(remaining) >= _MIN_RESOURCES.get(before.type, 1) else None
-            unmanaged = tuple(sid for sid in before.guests if sid not in view.resources.or_else({}))
+            unmanaged = tuple(sid for sid in before.guests if sid not in view.resources.value)
             changes.append(RuleChange(name, before, after, unmanaged))
     _, dropped, _ = resolve_rules(with_rules(facts, view, {rule.name: rule.after for rule in changes}))
     names = {name for kind, name in dropped if kind is not RuleKind.GROUP}

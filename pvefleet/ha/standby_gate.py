@@ -21,8 +21,8 @@ from pvefleet.ha.resource_steps import STARTED, settings_of
 def started_by_armed_ha(facts: ClusterFacts) -> set[int]:
     """Return the guests that HA may start once it is armed. A hold has replaced the saved state of its guest."""
     ha, held = build_ha_model(facts), held_guests(facts).or_else({})
-    left_ignored = [sid for sid, resource in ha.resources.or_else({}).items() if resource.vmid in held]
-    resources = armed_model(ha, left_ignored).resources.or_else({})
+    left_ignored = [sid for sid, resource in ha.resources.value.items() if resource.vmid in held]
+    resources = armed_model(ha, left_ignored).resources.value
     return {resource.vmid for resource in resources.values() if settings_of(resource).state == STARTED}
 
 

@@ -75,9 +75,9 @@ def marked_rules(view: HaModel) -> Iterator[tuple[SuspendedRule, str]]:
 def is_suspended(view: HaModel, rule: SuspendedRule) -> bool:
     """Return whether the rule is disabled, or the group is unrestricted."""
     if rule.is_group:
-        group = view.groups.or_else({}).get(rule.name)
+        group = view.groups.value.get(rule.name)
         return group is not None and not group.restricted
-    entries = (entry for entry in view.rules.or_else(()) if entry.id == rule.name)
+    entries = (entry for entry in view.rules.value if entry.id == rule.name)
     return any(not entry.strict if rule.was_group else entry.disabled for entry in entries)
 
 

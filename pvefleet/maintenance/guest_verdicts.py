@@ -393,13 +393,13 @@ def forecast_drain(
     """Predict what HA does with its guests once *node* is in maintenance and the guests in *stopped* are off."""
     resources = {
         name: replace(resource, state=STOPPED) if name in stopped else resource
-        for name, resource in ha.resources.or_else({}).items()
+        for name, resource in ha.resources.value.items()
     }
     by_load = ha.files is not None and ha.files.options.scheduling not in (BASIC, STATIC)
     view = replace(with_static_scheduler(ha) if by_load else ha, resources=ha.resources.with_value(resources))
     found = dict(estimate_placement(facts, view, drained=frozenset({node})).outcomes)
     rules_of: dict[str, list[str]] = defaultdict(list)
-    for rule in ha.rules.or_else(()):
+    for rule in ha.rules.value:
         for name in () if rule.disabled else rule.resources:
             rules_of[name].append(rule.id)
     for name, outcome in found.items():

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Unpack
 
 from pvefleet.cluster import cluster_health
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
@@ -81,7 +82,7 @@ def maintenance_step(premise: DrainPlan, *, ended_by: ActionStep | None = None) 
 
 def no_stale_import_on_targets(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check every node to which HA could migrate a guest of *node*. In a rolling run, the plan may be hours old."""
-    leaving = [vmid for vmid, owner in gates.guest_owners(facts).or_else({}).items() if owner == node]
+    leaving = [vmid for vmid, (owner, _) in build_ha_model(facts).guests.value.items() if owner == node]
     targets = (member.name for member in gates.quorate_nodes(facts) if member.name != node)
     return no_stale_import(facts, places=((target, vmid) for target in targets for vmid in leaving))
 

@@ -186,7 +186,7 @@ def _holds_or_stopped(facts: ClusterFacts, *, checks: tuple[Check, ...], sid: st
 
 def _requested_state(facts: ClusterFacts, sid: str) -> str | None:
     """Return the requested state of an HA resource; None if it was not read or is no longer configured."""
-    resource = build_ha_model(facts).resources.or_else({}).get(sid)
+    resource = build_ha_model(facts).resources.value.get(sid)
     return settings_of(resource).state if resource else None
 
 

@@ -305,7 +305,7 @@ def _has_left_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def _can_still_return(facts: ClusterFacts, *, node: str, promises: tuple[GuestPromise, ...]) -> Verdict:
     """Check that HA has been asked for what *promises* need. After a refused step it has not, and waiting is futile."""
-    resources = build_ha_model(facts).resources.or_else({})
+    resources = build_ha_model(facts).resources.value
     not_requested = any(
         promise.running and promise.sid in resources and resources[promise.sid].state in ("stopped", "disabled")
         for promise in promises

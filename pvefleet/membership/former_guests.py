@@ -175,7 +175,7 @@ def inherited_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[Nod
     managed = {resource.vmid for resource in resources if resource.state != "ignored"}
     onboot, others, unverified = list[int](), list[int](), list[int]()
     for guest in former_guests(facts, node, members):
-        conf, kind = view.configs.get(guest.vmid), view.guests.or_else({}).get(guest.vmid, ("", "qemu"))[1]
+        conf, kind = view.configs.get(guest.vmid), view.guests.value.get(guest.vmid, ("", "qemu"))[1]
         needs = (
             needs_from_config(guest.vmid, kind, conf, view.storages.value) if conf and view.storages.or_none else None
         )

@@ -193,7 +193,7 @@ def _hostname_findings(facts: ClusterFacts, pairs: Pairs, joiners: Collection[st
     wrong: dict[str, list[str]] = defaultdict(list)
     nodes = {node.name: node for node in facts.responding_nodes if node[PREFLIGHT].interfaces.or_none}
     node_addresses = {
-        name: {entry.address for interface in node[PREFLIGHT].interfaces.or_else(()) for entry in interface.addresses}
+        name: {entry.address for interface in node[PREFLIGHT].interfaces.value for entry in interface.addresses}
         for name, node in nodes.items()
         if node.has(PREFLIGHT)
     }

@@ -304,7 +304,7 @@ def _bridge_findings(node: NodeFacts, preflight: PreflightFacts, members: Sequen
 
 
 def _bridge_names(preflight: PreflightFacts) -> set[str]:
-    return {interface.name for interface in preflight.interfaces.or_else(()) if interface.kind == "bridge"}
+    return {interface.name for interface in preflight.interfaces.value if interface.kind == "bridge"}
 
 
 def _cluster_storages(members: Sequence[NodeFacts]) -> tuple[Storage, ...]:

@@ -462,8 +462,8 @@ def _recovery_obstacles(
 def free_space(facts: ClusterFacts, node: str) -> dict[str, int]:
     """Return the free bytes of each active storage of *node*."""
     room = next((member.get(ROOM) for member in facts.responding_nodes if member.name == node), None)
-    found = room.storages.or_none if room else None
-    return {storage.name: storage.available * 1024 for storage in found or () if storage.status == "active"}
+    found = room.storages.or_else(()) if room else ()
+    return {storage.name: storage.available * 1024 for storage in found if storage.status == "active"}
 
 
 def _reserve_disk_space(node: Destination, guest: Guest) -> str:

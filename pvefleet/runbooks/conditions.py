@@ -215,7 +215,8 @@ class Conditions:
         outdated = f'echo "$files" | grep -vE {shlex.quote(f"^$|/({own})[.]conf$")}'
         test = f"! pgrep -f {STARTALL_WORKER} || {{ files=$({onboot}) && ! {outdated}; }}"
         words = _("no waiting task on {node} can start a guest twice (to end the task there: `{command}`)")
-        note = self.say(_("lists no guest that was recovered on another node or site (guests of {node}: {guests})"))
+        # Without a guest list, the test fails for every guest that waits for a start.
+        note = self.say(_("lists no guest that was recovered on another node or site (known on {node}: {guests})"))
         command = f"pgrep -f {STARTALL_WORKER} && grep -l '^onboot: 1' /etc/pve/local/*/*.conf"
         check = Check(command, note=note.format(node=node, guests=listed(node.guests) or "-"))
         return self._for_each_node(node, words, test, check, command=f"pkill -f {STARTALL_WORKER}")

@@ -259,7 +259,7 @@ class _SiteDrill:
         """Yield a finding for each enabled backup job of the standby that writes to the other cluster's backups."""
         readers = [node for node in checks.cluster_nodes(self._facts) if node[BACKUP_JOBS].is_read]
         storages, theirs = self._view.storages.or_else({}), self.source.backups
-        for job in (readers[0][BACKUP_JOBS].or_none if readers else None) or ():
+        for job in readers[0][BACKUP_JOBS].or_else(()) if readers else ():
             if job.enabled and job.storage and _location(storages, job.storage) == _location(storages, theirs):
                 alias = "" if job.storage == theirs else f", under the name {theirs},"
                 message = (

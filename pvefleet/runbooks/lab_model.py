@@ -157,17 +157,17 @@ def _ha_files(ha: HaModel, pve_names: Mapping[str, str]) -> dict[str, str]:
         )
 
     def groups() -> Iterator[str]:
-        for group in ha.groups.or_else({}).values():
+        for group in ha.groups.value.values():
             flags = {"restricted": int(group.restricted), "nofailback": int(group.nofailback)}
             yield _section(f"group: {group.name}", {"nodes": nodes(group.nodes), **flags})
 
     def rules() -> Iterator[str]:
-        for rule in (rule for rule in ha.rules.or_else(()) if not rule.disabled):
+        for rule in (rule for rule in ha.rules.value if not rule.disabled):
             options = {"resources": ",".join(rule.resources), "nodes": nodes(rule.nodes), "affinity": rule.affinity}
             yield _section(f"{rule.type}: {rule.id}", {**options, "strict": 1 if rule.strict else None})
 
     def resources() -> Iterator[str]:
-        for resource in ha.resources.or_else({}).values():
+        for resource in ha.resources.value.values():
             failback = None if resource.failback is None else int(resource.failback)
             yield _section(
                 f"{resource.type}: {resource.vmid}",

@@ -147,7 +147,7 @@ def _is_live_chain(facts: ClusterFacts, guest: Guest, volume: str) -> bool:
     """Check whether *volume* is a volume chain that the running VM has open."""
     if not (volume.endswith(".qcow2") and guest.conf and can_save_ram(guest)):
         return False
-    storage = replication_view(facts).storages.or_else({}).get(volume.partition(":")[0])
+    storage = replication_view(facts).storages.value.get(volume.partition(":")[0])
     return is_volume_chain(storage, volume) and volume in dict(_volumes(guest.conf.options)).values()
 
 

@@ -216,7 +216,7 @@ def _copies(facts: ClusterFacts, guest: Guest, datasets: Sequence[str]) -> Mappi
     targets = [effective_target(view, job) for job in view.jobs_of(guest.vmid) if not job.remove_job]
     if not targets or guest.conf is None:
         return {guest.node: datasets}
-    replicated = set(replicated_datasets(guest.vmid, guest.conf, view.storages.or_else({})).values())
+    replicated = set(replicated_datasets(guest.vmid, guest.conf, view.storages.value).values())
     on_targets = [dataset for dataset in datasets if dataset in replicated]
     return {guest.node: datasets} | {target: on_targets for target in targets if target != guest.node}
 

@@ -29,7 +29,7 @@ def rollback_space_findings(
 
     The snapshots in *deleted_first* release their volumes before the rollback.
     """
-    storages, name = replication_view(facts).storages.or_else({}), f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    storages, name = replication_view(facts).storages.value, f"{TYPE_LABELS[guest.type]} {guest.vmid}"
     free = {listing.storage: listing.free_bytes for listing in storage_listings(facts, guest.node)}
     deleted = [other for other in (guest.conf.snapshots if guest.conf else ()) if other.name in deleted_first]
     for storage in storages.values():

@@ -45,7 +45,7 @@ def storage_of_memory(conf: GuestConf, storages: Mapping[str, Storage]) -> str:
 
 def saved_memory(facts: ClusterFacts, guests: Iterable[Guest]) -> RamStates:
     """Return the storage and the volume size for each of *guests* whose RAM can be saved."""
-    storages = replication_view(facts).storages.or_else({})
+    storages = replication_view(facts).storages.value
     return {
         guest.vmid: (storage_of_memory(guest.conf, storages), (2 * (memory_mib(guest.conf) or 0) + _EXTRA_MIB) * _MIB)
         for guest in guests
@@ -68,14 +68,14 @@ def ram_replication_blockers(
 def memory_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Finding]:
     """Yield a finding for each replicated VM whose saved RAM could not be replicated. *facts* need REPLICATION."""
     replication = replication_view(facts)
-    on_zfs = next((storage.id for storage in replication.storages.or_else({}).values() if is_local_zfs(storage)), "")
+    on_zfs = next((storage.id for storage in replication.storages.value.values() if is_local_zfs(storage)), "")
     for vmid, reason in _ram_not_replicable(facts, guests).items():
         message = f"replication of VM {vmid} would fail: {reason}"
         yield SAVED_RAM_BREAKS_REPLICATION.finding(str(vmid), message, node=replication.node_of(vmid), storage=on_zfs)
 
 
 def _ram_not_replicable(facts: ClusterFacts, guests: Iterable[Guest]) -> Mapping[int, str]:
-    storages = replication_view(facts).storages.or_else({})
+    storages = replication_view(facts).storages.value
     replicated = {job.guest for job in replication_view(facts).jobs if not job.remove_job}
     found = {}
     for guest in guests:

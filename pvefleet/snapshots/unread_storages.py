@@ -46,7 +46,7 @@ def unread_storage_findings(
 
 def unread_volume_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
     """Yield a finding for each storage other than ZFS that should list a disk of *snapshot*, but does not."""
-    storages = replication_view(facts).storages.or_else({})
+    storages = replication_view(facts).storages.value
     expected = (
         (guest.node, storage, volume)
         for storage, volume in volumes_of(snapshot)

@@ -93,7 +93,7 @@ def plan_ha(facts: ClusterFacts, answers: HaAnswers) -> HaPlan:
     guests, current = selected_guests(facts, answers.guests), build_ha_model(facts)
     if not current.resources.is_read:
         raise Refused("the HA resource configuration could not be read")
-    new = [guest for guest in guests if sid_of(guest) not in (current.resources.value or {})]
+    new = [guest for guest in guests if sid_of(guest) not in current.resources.value]
     planned = [_add_stage(new, answers)] if new else []
     for add_stage in planned:
         stage_procedure(add_stage)

@@ -33,6 +33,7 @@ class Result:
     guests: frozenset[GuestMove] = frozenset()
     steps: tuple[str, ...] = ()
     commands: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    impact: tuple[str, ...] = ()
 
 
 def planned(change: Change, site: RunContext, *accepts: Accept) -> Result:
@@ -43,7 +44,14 @@ def planned(change: Change, site: RunContext, *accepts: Accept) -> Result:
     steps = [(step.id, tuple(command.partition(": ")[2] for command in step.commands)) for step in report.steps]
     content = (steps, report.guests, report.confirmation, report.diff, report.idle, report.refusals)
     return Result(
-        report.exit_code, content, report.findings, "", frozenset(report.guests), tuple(dict(steps)), tuple(steps)
+        report.exit_code,
+        content,
+        report.findings,
+        "",
+        frozenset(report.guests),
+        tuple(dict(steps)),
+        tuple(steps),
+        report.impact,
     )
 
 
@@ -57,12 +65,21 @@ def differs_only_for_unread_guests(result: Result, complete: Result) -> bool:
     return bool(rows) and rows | steps <= refused | explained
 
 
+def omits_only_the_record(result: Result, complete: Result) -> bool:
+    """Check that a failover lacks nothing but the step that records it, and that its plan says so."""
+    differing = {step for step, _ in {*result.commands} ^ {*complete.commands}}
+    says_so = any(line.startswith("not recorded") and "could not be read" in line for line in result.impact)
+    return differing == {"record"} and result.guests == complete.guests and says_so
+
+
 def is_honest(result: Result, complete: Result) -> bool:
     starts = service_starts(result.findings) - service_starts(complete.findings)
     # The operator has asked for that restart. The advice only adds the option that makes it safe.
     if any(not command.endswith("cluster.restart-corosync --disarm-ha") for command in starts):
         return False
     if result.content == complete.content or differs_only_for_unread_guests(result, complete):
+        return True
+    if omits_only_the_record(result, complete):
         return True
     reports_unknown = names_an_unread_source(result.findings) or re.search("timed out|could not be read", result.error)
     return result.exit_code == ExitCode.REFUSED and bool(reports_unknown)
@@ -134,3 +151,12 @@ def test_failover_is_refused_even_with_accept_if_reading_the_replication_config_
 
     assert (refused.exit_code, codes(refused)) == (ExitCode.REFUSED, ["OUT-E-0005"])
     assert accepted.error == "OUT-E-0005 cannot be overridden with --accept"
+
+
+def test_failover_plan_says_that_it_is_not_recorded_if_the_record_times_out(tmp_path: Path, timeouts: Timeouts) -> None:
+    complete = with_timeout("guest.failover", Timeout("none", ()), tmp_path / "a", timeouts)
+
+    result = with_timeout("guest.failover", Timeout("owed-starts", ("pve01", "pve03")), tmp_path / "b", timeouts)
+
+    assert result.exit_code == ExitCode.OK
+    assert omits_only_the_record(result, complete)

@@ -87,10 +87,16 @@ def reported(task: str, fleet: Fleet, **options: Any) -> Result:
 
 
 def comparable(result: Result, timeout: Timeout) -> Result:
-    """A runbook rightly uses another node if a node's quorum is unknown. Only names and addresses differ."""
-    if timeout.source != "quorum":
+    """A runbook rightly uses another node if a node's quorum is unknown. Only names, addresses and guests differ.
+
+    Without /etc/pve, the test for outdated starts knows no guest of its node, and is therefore stricter.
+    """
+    if timeout.source not in ("quorum", "pmxcfs"):
         return result
-    return replace(result, content=re.sub(r"pve0\d|\.0\\*\.\d+", "N", repr(result.content)))
+    content = re.sub(r"\([\d|]*\)\[\.\]conf|known on \w+: [^)]*", "GUESTS", repr(result.content))
+    return replace(
+        result, content=re.sub(r"pve0\d|\.0\\*\.\d+", "N", content) if timeout.source == "quorum" else content
+    )
 
 
 def is_honest(result: Result, complete: Result) -> bool:

@@ -38,7 +38,7 @@ def _completed(facts: ClusterFacts, failure: Failure) -> Failure:
     for source in (node for node in facts.responding_nodes if node.name == failure.nodes[0]):
         is_transfer = failure.kind is ObjectKind.STORAGE and not failure.name and len(failure.nodes) == 2
         seen = source.get(NODE_LOGINS) if is_transfer else None
-        for login in (seen and seen.or_none) or ():
+        for login in seen.or_else(()) if seen else ():
             if (login.status or login.greeting) and login.node in _pve_names(facts, failure.nodes[1:]):
                 return replace(failure, kind=ObjectKind.LOGIN, errors=(login.error, *failure.errors))
     if failure.kind in (ObjectKind.VM, ObjectKind.CONTAINER):
@@ -92,7 +92,7 @@ def with_suspect_evidence(facts: ClusterFacts, findings: Sequence[Finding]) -> t
 def _target_errors(facts: ClusterFacts, failure: Failure) -> Iterator[str]:
     for node in _nodes(facts, failure.nodes[1:]) if failure.kind is ObjectKind.LOGIN else ():
         seen = node.get(SSH_JOURNAL)
-        if error := first_specific_error((seen and seen.or_none) or ()):
+        if error := first_specific_error(seen.or_else(()) if seen else ()):
             yield f"journal of sshd on {node.name}: {error}"
 
 

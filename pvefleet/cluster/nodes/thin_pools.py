@@ -73,7 +73,7 @@ def stopped_storages(facts: ClusterFacts, node: str) -> Mapping[str, PoolFault]:
     """Return the storages whose thin pool on *node* stops writes. *facts* need storage.cfg and MAPPED_DEVICES."""
     owner = facts.responding_node(node)
     faults = {fault.name: fault for fault in stopped_pools(owner)} if owner else {}
-    defined = replication_view(facts).storages.or_else({}) if faults else {}
+    defined = replication_view(facts).storages.value if faults else {}
     pools = {name: thin_pool_of(storage) for name, storage in defined.items()}
     return {name: faults[pool] for name, pool in pools.items() if pool in faults}
 

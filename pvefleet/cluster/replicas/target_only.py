@@ -258,7 +258,7 @@ def _stale_volumes(
 
 def other_disks(view: ReplicationView, vmid: int, volumes: Mapping[str, str], pool: Pool) -> Mapping[str, str]:
     """Map the guest's disks in *pool* that are not among its replicated *volumes* from dataset to volume name."""
-    storages = [storage for storage in view.storages.or_else({}).values() if is_local_zfs(storage)]
+    storages = [storage for storage in view.storages.value.values() if is_local_zfs(storage)]
     found = {}
     for dataset in sorted(set(pool.guest_disks.get(vmid, ())).difference(volumes.values())):
         root, _, name = dataset.rpartition("/")

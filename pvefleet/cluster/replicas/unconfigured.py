@@ -45,7 +45,7 @@ def unconfigured_disk_finding(facts: ClusterFacts, vmid: int, target: str) -> Fi
 
 
 def _fix(facts: ClusterFacts, vmid: int) -> Fix:
-    owner, guest_type = replication_view(facts).guests.or_else({})[vmid]
+    owner, guest_type = replication_view(facts).guests.value[vmid]
     if awaits_its_disks(facts, vmid):
         return (pvefleet_step("Find out which disks are current", f"{PROGRAM} node.restore {owner}"),)
     rescan = f"{'qm disk' if guest_type == 'qemu' else 'pct'} rescan --vmid {vmid}"

@@ -110,7 +110,7 @@ def data_at_stake(facts: ClusterFacts, vmid: int, node: str) -> DataAtStake | No
 
 def _is_ignored_with_failback(facts: ClusterFacts, vmid: int) -> bool:
     ha = build_ha_model(facts)
-    resources = (resource for resource in ha.resources.or_else({}).values() if resource.vmid == vmid)
+    resources = (resource for resource in ha.resources.value.values() if resource.vmid == vmid)
     is_ignored = any(resource.state == "ignored" and resource.failback is not False for resource in resources)
     return is_ignored and bool(ha.all_support_rules)
 

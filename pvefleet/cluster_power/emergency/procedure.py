@@ -136,8 +136,8 @@ class EmergencyShutdown(Procedure[Premise]):
                 reason = "it has no quorum" if node.pmxcfs.or_none else "its /etc/pve does not respond"
                 message = f"the watchdog resets {node.name} within {WATCHDOG_SECONDS} s, because {reason}"
                 yield EMERGENCY_WATCHDOG_RESET.finding(node.name, message)
-            tasks = node[GUEST_MARKS].tasks.or_none
-            if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLE_TASKS}):
+            tasks = node[GUEST_MARKS].tasks.or_else(())
+            if busy := sorted({task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS}):
                 yield EMERGENCY_INTERRUPTS_TASKS.finding(
                     node.name, f"tasks on {node.name} are interrupted: {listed(busy)}"
                 )

@@ -172,8 +172,8 @@ def node_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
 def _on_mounts(facts: ClusterFacts, node: NodeFacts, is_affected: Callable[[Mount], bool], *assumed: Mount) -> AtRisk:
     """Return what depends on the mounts that *is_affected* selects. *assumed* mounts count even if not listed."""
     seen = node.get(MOUNTS)
-    table = seen.or_none if seen else None
-    mounts = (*assumed, *(table or ()))
+    table = seen.or_else(()) if seen else ()
+    mounts = (*assumed, *table)
 
     def is_inside(path: str) -> bool:
         mount = mount_of(path, mounts) if path and not is_below(path, "/dev") else None

@@ -115,7 +115,7 @@ def _offline_finding(facts: ClusterFacts, name: str, nodes: Sequence[str], also_
     error = first_specific_error(own if also_offline else lines)
     evidence = [f"pvesm status on {node.name}: {error}"] if error else []
     seen = node.get(BACKUP_JOBS)
-    if jobs := [job.id for job in (seen and seen.or_none) or () if job.enabled and job.storage == name]:
+    if jobs := [job.id for job in (seen.or_else(()) if seen else ()) if job.enabled and job.storage == name]:
         evidence.append(f"backup jobs that need this storage: {listed(jobs)}")
     message = f"storage {name} is not online on {listed(nodes)}"
     failure = Failure(ObjectKind.STORAGE, name, tuple(nodes), errors=(error,), reason=error, is_lasting=bool(error))

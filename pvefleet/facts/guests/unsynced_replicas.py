@@ -41,6 +41,6 @@ def _synced_replicas(owner: NodeFacts) -> set[tuple[int, str]]:
 
 def _guests_with_replicas(node: NodeFacts) -> set[int]:
     """Return the guests whose volumes on *node* have replication snapshots. A salvaged volume belongs to no guest."""
-    held = node[REPLICATION].held.or_none
-    names = (snapshot.dataset.rpartition("/")[2].split("-") for snapshot in held or ())
+    held = node[REPLICATION].held.or_else(())
+    names = (snapshot.dataset.rpartition("/")[2].split("-") for snapshot in held)
     return {int(name[1]) for name in names if name[0] in _VOLUME_TYPES and name[1:] and name[1].isdecimal()}

@@ -46,7 +46,7 @@ def recent_rebuild(facts: ClusterFacts) -> Rebuild | None:
 
 def holds_rebuilt_guests(facts: ClusterFacts) -> bool:
     """Return whether any guest has been held since the last rebuild."""
-    return any(is_from_rebuild(facts, vmid) for vmid in held_guests(facts).or_else(()))
+    return any(is_from_rebuild(facts, vmid) for vmid in held_guests(facts).value)
 
 
 def is_recent(facts: ClusterFacts, time: int) -> bool:

@@ -38,7 +38,7 @@ def recorded_data_findings(facts: ClusterFacts) -> Iterator[Finding]:
         return
     for vmid, entry in sorted(owed_without_config(facts).items()):
         # An unfinished guest.restore reports the VMID too.
-        if is_recent(facts, entry.since) and vmid not in owed.held_guests(facts).or_else(()):
+        if is_recent(facts, entry.since) and vmid not in owed.held_guests(facts).value:
             yield DATA_WITHOUT_CONFIG.finding(
                 str(vmid),
                 f"guest {vmid} has no configuration, although {entry.by} has found its volumes or backups",

@@ -114,7 +114,7 @@ def can_migrate(
     migrating, target = migrating_guest(facts, guest, node, live=live and running), target_node(facts, node)
     if storage_map.pairs:
         migrating = replace(migrating, storage_map=storage_map)
-        wanted = storage_map.remaining_needs(wanted, migrating.conf, replication.storages.or_else({}))
+        wanted = storage_map.remaining_needs(wanted, migrating.conf, replication.storages.value)
     reasons: list[Obstacle | Doubt] = [*_identity_reasons(facts, migrating, guest.node, node, running=running)]
     reasons += _transfer_reasons(facts, guest, migrating, node)
     if guest.type == "qemu":

@@ -109,7 +109,7 @@ def _logins(facts: ClusterFacts, source: str, target: str, purpose: str) -> Iter
     seen, networks = here.get(NODE_LOGINS) if here else None, _networks(here)
     used = ("", networks.network_for(purpose) if networks else "")
     names = [node.pve_name for node in facts.nodes if node.name == target]
-    return (login for login in (seen and seen.or_none) or () if login.node in names and login.network in used)
+    return (login for login in (seen.or_else(()) if seen else ()) if login.node in names and login.network in used)
 
 
 def _login_failure(source: str, node: NodeFacts, login: NodeLogin) -> tuple[str, Fix]:

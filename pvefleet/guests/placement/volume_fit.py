@@ -86,7 +86,7 @@ def leftover_snapshots(facts: ClusterFacts, guest: Guest, name: str, disks: Mapp
 
     ZFS disks need ZFS, LVM-thin needs LOCAL_VOLUMES, and the other storages need VOLUMES.
     """
-    storages, pool = replication_view(facts).storages.or_else({}), pool_of(facts, guest.node)
+    storages, pool = replication_view(facts).storages.value, pool_of(facts, guest.node)
     for key, volume in disks.items() if name not in expected_snapshots(guest) else ():
         storage, _, disk = volume.partition(":")
         backend = backend_of(storages[storage]) if storage in storages else None
@@ -115,7 +115,7 @@ def cloud_init_images(facts: ClusterFacts, guest: Guest, node: str, storage_map:
 
     An image on ZFS is given as its dataset, and any other image as its volume ID.
     """
-    storages, pool, found = replication_view(facts).storages.or_else({}), pool_of(facts, node), []
+    storages, pool, found = replication_view(facts).storages.value, pool_of(facts, node), []
     for key, value in guest.conf.options if guest.conf else ():
         if f"vm-{guest.vmid}-cloudinit" not in value or not is_volume(key):
             continue

@@ -47,7 +47,7 @@ def quorate_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
 def eligible_target_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes that can receive guests, HA or not: quorate, available to HA and not in maintenance."""
     ha = build_ha_model(facts)
-    usable = set(ha.available_nodes.or_else(())) - set(ha.manager.maintenance_requested if ha.manager else ())
+    usable = set(ha.available_nodes.value) - set(ha.manager.maintenance_requested if ha.manager else ())
     return tuple(
         node.name
         for node in quorate_nodes(facts)

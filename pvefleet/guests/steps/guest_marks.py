@@ -82,6 +82,8 @@ def is_free_to_change(facts: ClusterFacts, *, node: str, vmid: int, removable_lo
     if guest.conf is None:
         return failed_permanently(f"the configuration of {name} could not be parsed: {guest.problem}")
     lock = guest.conf.get("lock")
+    if lock and not facts.node(node)[GUEST_MARKS].tasks.is_read:
+        return unmet(f"{name} is locked ({lock}), and the running tasks on {node} could not be read")
     if lock and lock_holding_tasks(facts, guest):
         return unmet(f"{name} is locked ({lock})")
     if lock and lock not in removable_locks:

@@ -65,9 +65,9 @@ def power_tasks(facts: ClusterFacts, node: str, vmid: int) -> Sequence[PowerTask
 def _by_guest(facts: ClusterFacts) -> Mapping[tuple[str, str], Sequence[PowerTask]]:
     found: dict[tuple[str, str], list[PowerTask]] = {}
     for node in facts.responding_nodes:
-        running = node[GUEST_CONFIGS].tasks.or_none
+        running = node[GUEST_CONFIGS].tasks.or_else(())
         listing = seen.or_none if (seen := node.get(GUEST_TASKS)) else None
-        for upid in sorted((task.upid for task in running or ()), key=lambda upid: upid.starttime):
+        for upid in sorted((task.upid for task in running), key=lambda upid: upid.starttime):
             if match := _TYPE.fullmatch(upid.type):
                 age = max(0.0, listing.clock - upid.starttime) if listing else None
                 task = PowerTask(node.name, match[1], f"/nodes/{upid.node}/tasks/{upid.text}", age)

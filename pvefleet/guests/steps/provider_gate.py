@@ -34,9 +34,12 @@ def with_provider_gate(
     }
     if not (vmids or step.stops_node):
         return step
-    found = providers.current_providers(observe(READS))
+    facts = observe(READS)
+    found = providers.current_providers(facts)
+    # A guest must stay stoppable without /etc/pve, but a node waits until it is known what it provides.
+    may_provide = bool(step.stops_node) and not replication_view(facts).storages.is_read
     # A providing guest can move to the node before the node is stopped.
-    if not any(step.stops_node or provider.vmid in vmids for provider in found.all):
+    if not may_provide and not any(step.stops_node or provider.vmid in vmids for provider in found.all):
         return step
     nodes = (step.stops_node,) if step.stops_node else ()
     check = partial(providers_can_stop, nodes=nodes, vmids=vmids, accepted=accepted)

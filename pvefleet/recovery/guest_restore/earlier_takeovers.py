@@ -19,7 +19,7 @@ READS = frozenset({TAKEOVERS, TASKS, TASK_HISTORY})
 
 def _is_restored_and_held(facts: ClusterFacts, guest: Guest, record: Takeover) -> bool:
     """Check that the recorded restore has finished, and that pvefleet has not started the guest since."""
-    held = hold.held_guests(facts).or_else({}).get(guest.vmid)
+    held = hold.held_guests(facts).value.get(guest.vmid)
     if not (held and held.complete and held.from_backup):
         return False
     return checks.has_receipt(facts, node=guest.node, receipts=(f"restored-{guest.vmid}-{record.key}",)).met

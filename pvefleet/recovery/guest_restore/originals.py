@@ -103,7 +103,7 @@ _FAILOVER_FIX = (
 @cached_per_facts
 def zfs_volumes(facts: ClusterFacts) -> Mapping[int, list[tuple[str, str]]]:
     """Return the node and dataset of each guest volume on the cluster's ZFS storages, by the VMID in its name."""
-    storages = replication_view(facts).storages.or_else({})
+    storages = replication_view(facts).storages.value
     parents = {storage.get("pool") for storage in storages.values() if is_local_zfs(storage)}
     found: dict[int, list[tuple[str, str]]] = defaultdict(list)
     for node in checks.cluster_nodes(facts):

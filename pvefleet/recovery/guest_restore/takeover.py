@@ -116,7 +116,7 @@ def own_instance(facts: ClusterFacts, backup: ChosenBackup, guests: Mapping[int,
     existing, link = guests.get(backup.vmid), site_link(backup)
     if _is_same_guest(backup, existing):
         return existing
-    records, held = other_site.takeover_records(facts).or_else({}), hold.held_guests(facts).or_else({})
+    records, held = other_site.takeover_records(facts).value, hold.held_guests(facts).value
     # Clones share their UUID, so the VMID at the source or the name must match too.
     vmids = [vmid for vmid, record in records.items() if (record.source, record.source_vmid) == (link.site, link.vmid)]
     vmids += [
@@ -232,7 +232,7 @@ def record_command(node: str, backup: ChosenBackup, key: str) -> Command:
 
 def is_recorded(facts: ClusterFacts, *, vmid: int, key: str, newest_offered: int = 0) -> Verdict:
     """Check that the restore *key* has recorded the guest's takeover, and any choice up to *newest_offered*."""
-    record = other_site.takeover_records(facts).or_else({}).get(vmid)
+    record = other_site.takeover_records(facts).value.get(vmid)
     if record and record.key == key and record.newest_offered >= newest_offered:
         return MET
     return unmet(f"the takeover of guest {vmid} is not recorded in {DIRECTORY}")

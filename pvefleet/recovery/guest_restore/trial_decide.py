@@ -193,7 +193,7 @@ def _space_problem(facts: ClusterFacts, backup: ChosenBackup, name: str, storage
     if not any(disk.is_allocated for disk in backup.disks):
         return ""
     room = facts.node(name).get(ROOM)
-    row = next(row for row in (room.storages.or_none if room else None) or () if row.name == storage)
+    row = next(row for row in (room.storages.or_else(()) if room else ()) if row.name == storage)
     spare = max(0, int(1024 * (row.available - _STORAGE_RESERVE * row.total)))
     # A container without a size limit needs at least the size of its backup.
     needed = backup.config.allocated_bytes or backup.size

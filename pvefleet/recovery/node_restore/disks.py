@@ -35,7 +35,7 @@ def is_releasable(held: HeldGuest) -> bool:
 
 def disk_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, comparison: Comparison) -> str:
     """Return why the guest of *node* must stay held, or an empty string. See also :func:`open_doubt`."""
-    held = node[HELD_GUESTS].or_else({}).get(vmid)
+    held = node[HELD_GUESTS].value.get(vmid)
     if held and held.site:
         return f"it is held for cluster {held.site}, which may be running it; guest.start checks that and releases it"
     if held and not is_releasable(held):
@@ -62,7 +62,7 @@ def open_doubt(facts: ClusterFacts, vmid: int, comparison: Comparison, accepted:
 
 def are_all_lost(facts: ClusterFacts, guest: Guest) -> bool:
     """Check that the storages of the guest's node are available, and have none of the guest's disks."""
-    node, storages = facts.responding_node(guest.node), replication_view(facts).storages.or_else({})
+    node, storages = facts.responding_node(guest.node), replication_view(facts).storages.value
     visible = node[HELD_VOLUMES].or_none if node else None
     volumes = [volume for volume in disk_volumes(guest.conf) if not volume.startswith("/")] if guest.conf else []
 

@@ -59,7 +59,7 @@ def guests_to_add(situation: Situation, named: Collection[int]) -> tuple[int, ..
 
 
 def _held(situation: Situation) -> Mapping[int, HeldGuest]:
-    recorded = (situation.source[HELD_GUESTS].or_none if situation.source else None) or {}
+    recorded = situation.source[HELD_GUESTS].value if situation.source else {}
     return {vmid: held for vmid, held in recorded.items() if vmid not in ended_holds(situation.facts)}
 
 

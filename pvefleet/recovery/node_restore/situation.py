@@ -84,7 +84,7 @@ def awaits_quorum(node: NodeFacts) -> bool:
 
 def interfaces_of(node: NodeFacts) -> tuple[Interface, ...]:
     """Return the network interfaces of *node*; none if they were not read."""
-    return node[NETWORK].interfaces.or_else(())
+    return node[NETWORK].interfaces.value
 
 
 def ip_addresses(addresses: Iterable[str]) -> tuple[str, ...]:

@@ -104,7 +104,7 @@ def first_action(facts: ClusterFacts, comparison: Comparison, *, node: str, acce
     comes first, and a guest without a configuration before the others.
     """
     members = {member.name: member for member in quorate_nodes(facts) or facts.responding_nodes}
-    holds, guests = held_guests(facts).or_else({}), guests_by_vmid(facts)
+    holds, guests = held_guests(facts).value, guests_by_vmid(facts)
     held = [
         guest
         for vmid, hold in sorted(holds.items())
