@@ -1,7 +1,7 @@
 # Development tasks. `make` lists them. An operator needs only `make setup`.
 SHELL := bash
 .DEFAULT_GOAL := help
-.PHONY: help venv setup test test-ci test-all test-lowest coverage lint format demo package bundle deb wheelhouse lock clean
+.PHONY: help venv setup test test-ci gate soak test-all test-lowest coverage lint format demo package bundle deb wheelhouse lock clean
 
 # With cached bytecode, pytest collects the tests in a third of the time.
 unexport PYTHONDONTWRITEBYTECODE
@@ -34,6 +34,12 @@ test: setup lint ## run lint, the quick in-memory tests and one short lab test
 
 test-ci: setup ## run the tests that CI adds to make test
 	$(RUNNER) ci
+
+gate: setup lint ## run or continue the release gate, which takes up to 2.5 hours
+	$(RUNNER) gate
+
+soak: setup ## run the tests outside the gate, the longest waiting first; for another time: MINUTES=30
+	$(RUNNER) soak $(or $(MINUTES),120)
 
 test-all: setup $(if $(SHARD),,lint) ## run or continue all tests, which takes hours; for one shard: SHARD=lab-3
 	$(RUNNER) $(if $(SHARD),run $(SHARD),all)

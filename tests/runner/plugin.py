@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import sys
+import time
 from collections.abc import Generator
 from pathlib import Path
 from typing import Any
@@ -13,12 +15,16 @@ from typing import Any
 import pytest
 
 from tests.runner.chunks import consecutive_chunks
+from tests.runner.history import Attempt, Code, passed_tests
 from tests.runner.results import head_commit
 from tests.runner.suites import SLOW_DIRECTORIES
 from tests.support import sweep_sampling
 
 _NOT_QUICK = frozenset({"lab", "slow", "sweep", "clocked", "alone"})
 _SLOW_PREFIXES = tuple(f"{directory}/" for directory in SLOW_DIRECTORIES)
+_NEEDS_ITS_FILE = ("chained", "mutations")
+"""The markers of tests that depend on the tests before them in their file."""
+_NO_QUICK_TEST = re.compile(rf"^pytestmark = \[?pytest\.mark\.(?:{'|'.join(sorted(_NOT_QUICK))})\b", re.MULTILINE)
 _MAX_REPEAT_COMMANDS = 20
 _BACKGROUND_TIMEOUT = 3600
 _COMPLETE_SWEEP_TIMEOUT = 4 * 3600
@@ -31,6 +37,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--chunk", metavar="NUMBER/COUNT", help="run one chunk of consecutive tests; see --durations-path")
     parser.addoption("--background", action="store_true", help="extend timeouts, and measure only processor time")
     parser.addoption("--outcomes", metavar="FILE", help="write each test's outcome and duration to this JSON file")
+    parser.addoption("--one-way", action="store_true", help="follow each runbook either by the tool or on paper")
+    parser.addoption("--only", metavar="FILE", help="run only the tests whose IDs this file lists, one on each line")
+    parser.addoption("--list-tests", metavar="FILE", help="write the IDs of the selected tests to this file")
+    parser.addoption("--suite", help="store each test's outcome as a result of this suite")
+    parser.addoption("--skip-passed", action="store_true", help="with --suite, leave out what has passed on this code")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -48,6 +59,14 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Outcomes(config))
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Keep the quick suite from importing a file whose tests are all marked for another suite."""
+    is_test_file = collection_path.name.startswith("test_") and collection_path.suffix == ".py"
+    if config.option.markexpr == "quick" and is_test_file and _NO_QUICK_TEST.search(collection_path.read_text()):
+        return True
+    return None
+
+
 def pytest_report_header(config: pytest.Config) -> str:
     return f"markers: {config.option.markexpr or 'any'}; sample seed: {config.option.sample_seed}"
 
@@ -63,15 +82,35 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not config.option.chunk:
-        return
-    number, count = map(int, config.option.chunk.split("/"))
-    path = Path(config.option.durations_path)
-    durations = json.loads(path.read_text()) if path.exists() else {}
-    chunks = list(consecutive_chunks([item.nodeid for item in items], durations, count))
-    selected = set(chunks[number - 1])
+    option = config.option
+    if option.chunk:
+        number, count = map(int, option.chunk.split("/"))
+        path = Path(option.durations_path)
+        durations = json.loads(path.read_text()) if path.exists() else {}
+        chunks = list(consecutive_chunks([item.nodeid for item in items], durations, count))
+        _keep(config, items, set(chunks[number - 1]))
+    if option.only:
+        _keep(config, items, _with_their_files(items, set(Path(option.only).read_text().splitlines())))
+    if option.list_tests:
+        Path(option.list_tests).write_text("".join(f"{item.nodeid}\n" for item in items))
+    if option.skip_passed:
+        remaining = {item.nodeid for item in items} - passed_tests(option.suite, Code.of_working_tree())
+        if items and not remaining:
+            # Without this file, a run without tests is an error.
+            Path(f"{option.outcomes}.passed").touch()
+        _keep(config, items, _with_their_files(items, remaining))
+
+
+def _keep(config: pytest.Config, items: list[pytest.Item], selected: set[str]) -> None:
     config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in selected])
     items[:] = [item for item in items if item.nodeid in selected]
+
+
+def _with_their_files(items: list[pytest.Item], selected: set[str]) -> set[str]:
+    """Return *selected* and the tests on which those tests depend."""
+    dependent = [item for item in items if any(map(item.get_closest_marker, _NEEDS_ITS_FILE))]
+    files = {item.path for item in dependent if item.nodeid in selected}
+    return selected | {item.nodeid for item in dependent if item.path in files}
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -109,6 +148,7 @@ class Outcomes:
     def __init__(self, config: pytest.Config) -> None:
         self._option = config.option
         self._tests: dict[str, dict[str, Any]] = {}
+        self._code = Code.of_working_tree() if config.option.suite else None
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.failed:
@@ -120,6 +160,9 @@ class Outcomes:
         test["seconds"] += report.duration
         if report.failed or test["outcome"] == "passed":
             test["outcome"] = report.outcome
+        if self._code and report.when == "teardown":
+            code, seconds = self._code.of_test(report.nodeid), round(test["seconds"], 2)
+            Attempt(self._option.suite, report.nodeid, code, test["outcome"], seconds, time.time()).store()
 
     def pytest_sessionfinish(self) -> None:
         if self._option.outcomes:
@@ -135,6 +178,8 @@ class Outcomes:
         ]
         if self._option.every_moment:
             command += ["--every-moment"]
+        if self._option.one_way:
+            command += ["--one-way"]
         if os.environ.get("CI"):
             # This variable selects the examples of hypothesis.
             command.insert(0, "CI=true")

@@ -1,4 +1,4 @@
-"""The stored result of each shard, and the commit that it was run on."""
+"""The summary of each shard's latest run, and the commit that it was run on."""
 
 from __future__ import annotations
 
@@ -40,8 +40,9 @@ class Result:
     def describe(self, budget_seconds: float) -> str:
         counts = ", ".join(f"{count} {outcome}" for outcome, count in Counter(self.outcomes.values()).most_common())
         verdict = "passed" if self.passed else "FAILED"
-        if self.passed and "passed" not in self.outcomes.values():
+        if self.passed and self.outcomes and "passed" not in self.outcomes.values():
             verdict = "skipped"
+        counts = counts or ("all tests have passed before" if self.passed else "")
         lines = [f"{self.shard:<13} {verdict:<7} {self.commit}  {self.seconds / 60:4.1f} min  {counts}"]
         lines += self._describe_slow_tests(budget_seconds)
         lines += [f"  passed only on a retry: {test}" for test in self.retried]
@@ -62,17 +63,17 @@ def stored_result(shard: str) -> Result | None:
 
 
 def head_commit() -> str:
-    return _git("rev-parse", "HEAD").decode()[:8] or NO_COMMIT
+    return git("rev-parse", "HEAD").decode()[:8] or NO_COMMIT
 
 
 def tested_commit() -> str:
     """Return the commit of the working tree, followed by a digest of any uncommitted changes."""
-    untracked = _git("ls-files", "--others", "--exclude-standard")
-    changes = _git("diff", "--binary", "HEAD") + untracked + _git("hash-object", "--stdin-paths", stdin=untracked)
+    untracked = git("ls-files", "--others", "--exclude-standard")
+    changes = git("diff", "--binary", "HEAD") + untracked + git("hash-object", "--stdin-paths", stdin=untracked)
     return head_commit() + (f"+{hashlib.sha256(changes).hexdigest()[:6]}" if changes else "")
 
 
-def _git(*arguments: str, stdin: bytes = b"") -> bytes:
+def git(*arguments: str, stdin: bytes = b"") -> bytes:
     """Return git's output, which is empty outside a repository or without git."""
     try:
         return subprocess.run(["git", *arguments], input=stdin, capture_output=True, check=True).stdout

@@ -41,6 +41,7 @@ class Suite:
         background: the tests have no real deadline, so they can use the processor time that other suites leave.
         exclusive: no other suite may run at the same time.
         lowest: the tests run with the oldest supported libraries.
+        typical_seconds: the estimate for a test whose duration is not recorded.
     """
 
     name: str
@@ -55,6 +56,7 @@ class Suite:
     background: bool = False
     exclusive: bool = False
     lowest: bool = False
+    typical_seconds: float = 60.0
 
     @property
     def durations(self) -> Path:
@@ -63,12 +65,25 @@ class Suite:
 
 @dataclass(frozen=True)
 class Shard:
+    """One pytest process: the part *number* of a suite, or with the number 0 the whole suite.
+
+    Attributes:
+        only: if not empty, the IDs of the only tests to run.
+        continues: leave out the tests that have passed on the same code.
+    """
+
     suite: Suite
     number: int = 1
+    only: tuple[str, ...] = ()
+    continues: bool = False
+
+    @property
+    def is_part(self) -> bool:
+        return self.number > 0 and self.suite.shard_count > 1
 
     @property
     def name(self) -> str:
-        return self.suite.name if self.suite.shard_count == 1 else f"{self.suite.name}-{self.number}"
+        return f"{self.suite.name}-{self.number}" if self.is_part else self.suite.name
 
     @property
     def arguments(self) -> list[str]:
@@ -78,7 +93,9 @@ class Shard:
         arguments += ["--dist", "loadfile" if suite.by_file else "worksteal"]
         if suite.background:
             arguments += ["--background"]
-        if suite.shard_count > 1:
+        if self.continues:
+            arguments += ["--skip-passed"]
+        if self.is_part:
             arguments += [f"--durations-path={suite.durations}"]
             if suite.lab:
                 arguments += [f"--chunk={self.number}/{suite.shard_count}"]
@@ -110,20 +127,38 @@ ROTATING = (
     ),
     _lab_suite("chained", "lab and chained", LABS, by_file=True),
     _lab_suite("two-labs", "two_labs", workers="0", shard_count=2),
-    Suite("sweeps", "sweep and not lab", shard_count=36, options=("--every-moment",), background=True),
-    Suite("lowest", "not (lab or alone)", shard_count=4, options=_NOT_WITH_OLD_LIBRARIES, lowest=True),
+    Suite(
+        "sweeps",
+        "sweep and not lab",
+        shard_count=36,
+        options=("--every-moment",),
+        background=True,
+        typical_seconds=10.0,
+    ),
+    Suite(
+        "lowest", "not (lab or alone)", shard_count=4, options=_NOT_WITH_OLD_LIBRARIES, lowest=True, typical_seconds=0.2
+    ),
 )
 """The suites of which CI runs one shard."""
 
 COMPLETE_ONLY = (
     Suite("lowest-alone", "alone and not lab", "0", options=_NOT_WITH_OLD_LIBRARIES, exclusive=True, lowest=True),
     _lab_suite("zfs", "zfs", workers="0", shard_count=6, exclusive=True),
-    _lab_suite("kernel", "kernel", workers="0", exclusive=True),
     _lab_suite("mutations", "mutations", workers="0", paths=("tests/system/test_mutations.py",)),
 )
-"""The suites that only ``make test-all`` runs. The VMs of ``zfs`` and ``kernel`` need an otherwise idle machine."""
+"""The suites that CI never runs. The VM of ``zfs`` needs an otherwise idle machine."""
 
-SUITES = (*QUICK, *EVERY_COMMIT, *ROTATING, *COMPLETE_ONLY)
+KERNEL = _lab_suite("kernel", "kernel", workers="0", exclusive=True)
+"""The stories on real storage. Their node needs an otherwise idle machine."""
+RUNBOOKS = _lab_suite(
+    "runbooks", "lab", LABS, options=("--one-way", "-k", "same_result"), paths=("tests/system/test_every_runbook.py",)
+)
+"""Each runbook either by the tool or on paper. The suite ``lab`` has the same tests, and compares both ways."""
+
+WHOLE_IN_GATE = (*QUICK, *EVERY_COMMIT, RUNBOOKS, KERNEL)
+SAMPLED_IN_GATE = (*ROTATING, *COMPLETE_ONLY)
+"""The gate takes samples and pinned cases from these suites, and the soak works through them."""
+SUITES = (*QUICK, *EVERY_COMMIT, *ROTATING, *COMPLETE_ONLY, KERNEL)
 
 
 def shards_of(*suites: Suite) -> list[Shard]:

@@ -14,7 +14,9 @@ from pathlib import Path
 import pytest
 
 from tests.runner import __main__ as runner
-from tests.runner import execution
+from tests.runner import execution, gate, soak
+from tests.runner.history import Attempt
+from tests.runner.pinned import pinned_cases
 from tests.runner.results import Result, head_commit, stored_result
 from tests.runner.suites import DURATIONS, EVERY_COMMIT, ROTATING, SUITES, Suite, ci_shards, shards_of
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
@@ -37,6 +39,8 @@ ON_LAB = Suite("lab", "lab", workers="0", lab=True)
 @pytest.fixture(autouse=True)
 def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
+    # The gate sets this variable in the runner's own process.
+    monkeypatch.setenv("CI", os.environ.get("CI", ""))
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("PYTEST_ADDOPTS", f"--timeout {HANG_TIMEOUT_SECONDS}")
     DURATIONS.mkdir(parents=True)
@@ -52,6 +56,8 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def use_suites(monkeypatch: pytest.MonkeyPatch, *suites: Suite) -> None:
     monkeypatch.setattr(runner, "SUITES", suites)
     monkeypatch.setattr(runner, "SHARDS", shards_of(*suites))
+    monkeypatch.setattr(runner, "WHOLE_IN_GATE", suites[:1])
+    monkeypatch.setattr(runner, "SAMPLED_IN_GATE", suites[1:])
 
 
 def write_tests(**tests: tuple[str, str]) -> None:
@@ -204,15 +210,98 @@ def test_runner_reruns_the_whole_file_to_retry_a_failed_test_that_depends_on_ear
     assert attempts() == ["a", "b", "a", "b", "c"]
 
 
-def test_runner_skips_the_test_shards_that_have_already_passed_on_the_same_code() -> None:
-    write_tests(a=("", "attempt('a') > 1"), b=("lab", "attempt('b')"))
+def test_runner_skips_the_tests_that_have_already_passed_on_the_same_code() -> None:
+    write_tests(a=("", "attempt('a') > 1"), b=("lab", "attempt('b')"), c=("", "attempt('c')"))
     assert [runner.main(["all"]) for _ in range(3)] == [1, 0, 0]
-    assert attempts() == ["a", "b", "a"]
+    assert attempts() == ["a", "c", "b", "a"]
 
-    write_tests(a=("", "attempt('c')"), b=("lab", "attempt('d')"))
+    Path("module.py").write_text("CHANGED = True\n")
 
-    assert (runner.main(["all", "--any-commit"]), attempts()[3:]) == (0, [])
-    assert (runner.main(["all"]), attempts()[3:]) == (0, ["c", "d"])
+    assert (runner.main(["all"]), attempts()[4:]) == (0, ["a", "c", "b"])
+
+
+def test_a_change_to_the_manual_or_the_durations_repeats_only_the_tests_of_the_manual() -> None:
+    write_tests(a=("", "attempt('a')"), b=("lab", "attempt('b')"))
+    for directory in ("docs", "tests/docs"):
+        Path(directory).mkdir()
+    Path("tests/docs/test_links.py").write_text(f"{HEADER}\ndef test_d(): assert attempt('d')")
+    assert runner.main(["all"]) == 0
+
+    for name in ("README.md", "docs/ha.md", "tests/runner/durations/lab.json"):
+        Path(name).write_text("{}")
+
+    assert (runner.main(["all"]), attempts()[3:]) == (0, ["d"])
+
+
+def test_workers_of_a_suite_that_has_passed_completely_are_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_suites(monkeypatch, replace(IN_MEMORY, workers="2"))
+    write_tests(a=("", "attempt('a')"))
+
+    assert ([runner.main(["all"]) for _ in range(2)], attempts()) == ([0, 0], ["a"])
+
+
+def test_the_quick_suite_does_not_import_a_file_that_is_marked_as_slow() -> None:
+    write_tests(a=("", "attempt('a')"))
+    Path("tests/test_long.py").write_text(
+        f"{HEADER}\npytestmark = pytest.mark.slow\nattempt('import')\ndef test_b(): pass"
+    )
+
+    run_pytest()
+
+    assert attempts() == ["a"]
+
+
+@pytest.fixture
+def small_gate(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The gate runs the in-memory suite, the lab test "sampled" and the pinned cases."""
+    monkeypatch.setattr(gate, "SAMPLES", (gate.Sample("lab", "test_sampled"),))
+    monkeypatch.setattr(gate, "LAB_MINUTES", 0)
+
+
+@pytest.mark.usefixtures("small_gate")
+def test_the_gate_continues_after_it_was_killed_and_names_its_commit(capsys: pytest.CaptureFixture[str]) -> None:
+    kill = "attempt('b') > 1 or __import__('os').kill(__import__('os').getpid(), 9)"
+    write_tests(a=("", "attempt('a')"), b=("", kill), sampled=("lab", "attempt('sampled')"), other=("lab", "False"))
+
+    assert [runner.main(["gate"]) for _ in range(2)] == [1, 0]
+
+    assert attempts() == ["a", "b", "sampled", "b"]
+    assert f"the gate has passed on {head_commit()}" in capsys.readouterr().out
+
+
+@pytest.mark.usefixtures("small_gate")
+@pytest.mark.parametrize(("expression", "status"), [("attempt('a') > 1", 0), ("pytest.skip()", 1)])
+def test_the_gate_lists_a_retried_lab_test_and_fails_a_skipped_one(
+    expression: str, status: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_tests(a=("", "True"), sampled=("lab", expression))
+
+    assert runner.main(["gate"]) == status
+    assert "failed at least once on this code: tests/test_example.py::test_sampled\n" in capsys.readouterr().out
+
+
+@pytest.mark.usefixtures("small_gate")
+def test_a_failure_in_the_soak_is_pinned_and_then_fails_the_gate() -> None:
+    tests = {"a": ("", "True"), "sampled": ("lab", "attempt('sampled')"), "good": ("lab", "attempt('good')")}
+    write_tests(**tests, bad=("lab", "not attempt('bad')"))
+
+    assert runner.main(["soak", "60"]) == 1
+    assert attempts() == ["good", "bad", "bad"]
+    assert pinned_cases() == {"lab": ["tests/test_example.py::test_bad"]}
+
+    assert runner.main(["gate"]) == 1
+    assert attempts()[3:] == ["sampled", "bad", "bad"]
+
+
+@pytest.mark.usefixtures("small_gate")
+def test_the_soak_starts_with_the_test_that_has_waited_longest(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(soak, "BATCH_SECONDS", 1.0)
+    write_tests(sampled=("lab", "True"), **{name: ("lab", f"attempt('{name}')") for name in "abc"})
+    for name, at in (("a", 200.0), ("b", 100.0)):
+        Attempt("lab", f"tests/test_example.py::test_{name}", "older code", "passed", 1.0, at).store()
+
+    assert (runner.main(["soak", "0"]), Path("attempts.log").exists()) == (0, False)
+    assert (runner.main(["soak", "60"]), attempts()) == (0, ["c", "b", "a"])
 
 
 def test_runner_splits_tests_into_shards_by_their_recorded_durations(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -223,6 +312,7 @@ def test_runner_splits_tests_into_shards_by_their_recorded_durations(monkeypatch
     suite.durations.write_text(json.dumps({f"tests/test_example.py::test_{name}": seconds[name] for name in seconds}))
 
     assert (runner.main(["run", "lab-1"]), attempts()) == (0, ["a"])
+    suite.durations.write_text(json.dumps({"tests/test_example.py::test_d": 99, "deleted": 1}))
     assert (runner.main(["all"]), attempts()) == (0, list("abcd"))
     runner.main(["durations"])
     assert [name.rpartition("_")[2] for name in json.loads(suite.durations.read_text())] == list("abcd")

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
 import pytest
 
 from lab.client import Lab
@@ -13,6 +17,7 @@ from tests.support.variants import SHARED, Guest, Variant
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+Comparison = Callable[[str], None]
 
 CLUSTER_RUNBOOKS = (
     *("lost-quorum", "lost-quorum-two-nodes", "lost-quorum-qdevice", "split-brain", "corosync-will-not-start"),
@@ -53,49 +58,65 @@ VARIANTS = {
 }
 
 
-def assert_tool_and_paper_agree(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
-    variant = VARIANTS.get(name, DEFAULT_VARIANT)
-    with rehearsal(name, tmp_path_factory.mktemp("tool"), variant) as by_tool:
+@pytest.fixture
+def assert_tool_and_paper_agree(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Comparison:
+    """Return the test of one runbook. With ``--one-way``, the sample seed chooses the tool or the paper."""
+
+    def compare(name: str) -> None:
+        ways = [recover_by_tool, recover_on_paper]
+        if request.config.option.one_way:
+            ways = [Random(f"{request.config.option.sample_seed} {name}").choice(ways)]
+        states = [way(name, tmp_path_factory.mktemp("lab")) for way in ways]
+        assert states[-1] == states[0]
+
+    return compare
+
+
+def recover_by_tool(name: str, directory: Path) -> object:
+    with rehearsal(name, directory, VARIANTS.get(name, DEFAULT_VARIANT)) as by_tool:
         state = by_tool.inject_runbook_fault()
         if name in SECOND_CHOICE:
             assert by_tool.applicable_runbooks()[:2] == ["lost-node", name]
         elif name not in (*NEVER_OFFERED, *NOT_DETECTABLE_IN_LAB, *ON_THE_CONSOLE):
             assert by_tool.applicable_runbooks()[:1] == [name]
         by_tool.recover_with_pvefleet(state)
-        after_the_tool = by_tool.cluster_state()
-    with rehearsal(name, tmp_path_factory.mktemp("paper"), variant) as by_paper:
+        return by_tool.cluster_state()
+
+
+def recover_on_paper(name: str, directory: Path) -> object:
+    with rehearsal(name, directory, VARIANTS.get(name, DEFAULT_VARIANT)) as by_paper:
         assert by_paper.rehearse_on_paper()
-        assert by_paper.cluster_state() == after_the_tool
+        return by_paper.cluster_state()
 
 
 @pytest.mark.parametrize("name", CLUSTER_RUNBOOKS)
 def test_cluster_runbook_gives_the_same_result_when_automated_and_followed_on_paper(
-    name: str, tmp_path_factory: pytest.TempPathFactory
+    name: str, assert_tool_and_paper_agree: Comparison
 ) -> None:
-    assert_tool_and_paper_agree(name, tmp_path_factory)
+    assert_tool_and_paper_agree(name)
 
 
 @pytest.mark.parametrize("name", NODE_RUNBOOKS)
 def test_node_runbook_gives_the_same_result_when_automated_and_followed_on_paper(
-    name: str, tmp_path_factory: pytest.TempPathFactory
+    name: str, assert_tool_and_paper_agree: Comparison
 ) -> None:
-    assert_tool_and_paper_agree(name, tmp_path_factory)
+    assert_tool_and_paper_agree(name)
 
 
 @pytest.mark.parametrize(
     "name", [name for name in SHIPPED_RUNBOOKS if name not in (*CLUSTER_RUNBOOKS, *NODE_RUNBOOKS, *PLANNED, *OWN_TESTS)]
 )
 def test_guest_or_storage_runbook_gives_the_same_result_when_automated_and_on_paper(
-    name: str, tmp_path_factory: pytest.TempPathFactory
+    name: str, assert_tool_and_paper_agree: Comparison
 ) -> None:
-    assert_tool_and_paper_agree(name, tmp_path_factory)
+    assert_tool_and_paper_agree(name)
 
 
 @pytest.mark.parametrize("name", PLANNED)
 def test_planned_work_runbook_gives_the_same_result_when_automated_and_on_paper(
-    name: str, tmp_path_factory: pytest.TempPathFactory
+    name: str, assert_tool_and_paper_agree: Comparison
 ) -> None:
-    assert_tool_and_paper_agree(name, tmp_path_factory)
+    assert_tool_and_paper_agree(name)
 
 
 def test_rehearsal_on_a_lab_copy_leaves_the_cluster_unchanged_and_feeds_the_drill(
