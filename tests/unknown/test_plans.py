@@ -17,6 +17,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.run_context import RunContext
+from pvefleet.facts.observation import observations_at
 from tests.commands.record import Change
 from tests.released.changes import CHANGES
 from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source, service_starts
@@ -102,7 +103,25 @@ def test_query_timeout_leaves_a_plan_unchanged_or_the_plan_reports_what_could_no
         str(timeout): result for timeout in timeouts.each() if not is_honest(result := planned(change, site), complete)
     }
 
-    assert wrong == {}, complete
+    assert wrong == {}, (
+        f"the plan changes without a refusal for these timeouts: {', '.join(wrong)}. "
+        f"Add the source to Traits.depends_on, or handle the unknown value. The complete plan is {complete}"
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", [name for name, change in CHANGES.items() if change.procedure.traits.depends_on])
+def test_every_entry_of_depends_on_names_a_source_that_the_procedure_reads(name: str, tmp_path: Path) -> None:
+    procedure = CHANGES[name].procedure
+    facts = CHANGES[name].stage(tmp_path).process("one").run_context().observe(procedure.reads)
+
+    unknown = [
+        path
+        for path in procedure.traits.depends_on
+        if not any(list(observations_at(node, (path,))) for node in facts.responding_nodes)
+    ]
+
+    assert unknown == [], "name a field of NodeFacts, or a section of the procedure's reads and its field"
 
 
 def with_timeout(name: str, timeout: Timeout, directory: Path, timeouts: Timeouts, *accepts: Accept) -> Result:

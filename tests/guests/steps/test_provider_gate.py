@@ -10,6 +10,7 @@ import pytest
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.steps import actions_in
 from pvefleet.engine.targets import Access
 from pvefleet.guest_power.procedures import ShutDownGuests
 from pvefleet.guests.steps.provider_gate import with_provider_gate
@@ -93,7 +94,7 @@ def test_the_nfs_server_stays_up_while_a_client_runs_that_was_started_after_the_
 def test_every_procedure_that_stops_a_guest_or_a_node_has_the_gate(name: str, tmp_path: Path) -> None:
     procedure = CHANGES[name].procedure
     facts = CHANGES[name].stage(tmp_path).process("plan").run_context().observe(procedure.reads)
-    steps = [step for lane in planning.plan(procedure, facts, ()).lanes for step in lane.steps]
+    steps = actions_in(step for lane in planning.plan(procedure, facts, ()).lanes for step in lane.steps)
 
     accesses = {target.access for step in steps for target in step.targets}
     stops = Access.INTERRUPTS in accesses or any(step.stops_node for step in steps)
