@@ -41,7 +41,7 @@ class Lane:
         for position, step in enumerate(self.steps):
             for name in _later_steps_of(step):
                 if name not in ids[position + 1 :]:
-                    raise InvalidStep(f"step {step.id} refers to {name}, which is not a later step of its lane")
+                    raise InvalidStep(f"step {step.id} refers to {name}; add that step to the lane after {step.id}")
 
 
 def _later_steps_of(step: Step) -> tuple[str, ...]:

@@ -48,8 +48,9 @@ class Traits:
     """The constant properties of a procedure.
 
     Attributes:
-        depends_on: attributes of ``NodeFacts``, such as ``ha.watchdog``, without which the plan may be wrong although
-            no pre-check refuses it. If one timed out on any node, the plan is refused until the operator accepts that.
+        depends_on: sources without which the plan may be wrong although no pre-check refuses it, as paths for
+            ``NodeFacts.part``, such as ``quorum`` or ``ha.watchdog``. If one timed out on any node, the plan is refused
+            until the operator accepts that.
         stops_all: a failed lane stops the other lanes. If False, the lanes are independent and each runs to its end.
         keeps_backup: every node backs up its configuration before the first step.
         is_rescue: leave out a node with a full or read-only disk if no step acts there, as for ``rescued_guests``.

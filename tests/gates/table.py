@@ -27,6 +27,8 @@ class Fault:
 
     def __call__(self, state: State) -> None:
         name, *arguments = self.text.split()
+        if not hasattr(faults, name):
+            raise LookupError(f"faults.py has no fault {self.text!r}; add it there, or change the scenario's stage")
         getattr(faults, name)(state, *(int(argument) if argument.isdigit() else argument for argument in arguments))
 
 

@@ -8,6 +8,7 @@ from typing import Any
 from pvefleet.cluster.runs.report import RunReport
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import last_epoch
+from pvefleet.engine.run_context import RunContext
 from tests.support.in_memory.process import Process
 from tests.support.kill_points import ends_closed
 from tests.support.sweep_sampling import SWEPT
@@ -37,13 +38,31 @@ def resume_open_run(
     if not (unfinished := open_runs(known)):
         return None
     (open_run,) = unfinished
-    epoch = max([last_epoch(open_run.entries), *(lease.epoch for lease in known.leases)]) + 1
-    stored_procedure = runs.procedure_of(open_run.header, procedure)
+    SWEPT[f"{procedure.name} {sweep}"] += 1
+    return _take_up(open_run, known, context, procedure, how)
+
+
+def undo_finished_run(process: Process, procedure: type[Any]) -> RunReport:
+    """Undo the only run of the cluster, as ``run.undo`` does. *procedure* is the class of its procedure."""
+    context = process.run_context()
+    known = journal_copies.read_runs(context)
+    (run,) = known.runs
+    return _take_up(run, known, context, procedure, runs.undo)
+
+
+def _take_up(
+    run: journal_copies.KnownRun,
+    known: journal_copies.KnownRuns,
+    context: RunContext,
+    procedure: type[Any],
+    how: Callable[..., RunReport],
+) -> RunReport:
+    epoch = max([last_epoch(run.entries), *(lease.epoch for lease in known.leases)]) + 1
+    stored_procedure = runs.procedure_of(run.header, procedure)
     hosts = stored_procedure.special_hosts
     skipped_nodes = {name for name, _ in known.unread} & {*hosts.optional_for_undo, *hosts.switched_off}
-    holders = [context.nodes[name] for name in open_run.header.nodes if name not in skipped_nodes]
-    SWEPT[f"{procedure.name} {sweep}"] += 1
-    return how(open_run, stored_procedure, context, epoch, holders)
+    holders = [context.nodes[name] for name in run.header.nodes if name not in skipped_nodes]
+    return how(run, stored_procedure, context, epoch, holders)
 
 
 def release_stray_leases(process: Process) -> None:

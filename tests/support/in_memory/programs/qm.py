@@ -32,6 +32,8 @@ def qm_or_pct(call: Call) -> Work | str | None:
         case ["set"]:
             config = guests.unlocked_config(world, name, vmid)
             before = guest_config.volumes(QEMU, config.options)
+            for key in filter(None, options.pop("delete", "").split(",")):
+                config.options.pop(key, None)
             config.options |= options
             guest_config.keep_as_unused(QEMU, config.options, before.values())
             guests.save_config(world, name, vmid, config)
