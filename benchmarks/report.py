@@ -7,11 +7,12 @@ from dataclasses import dataclass, field
 
 from benchmarks.sampling import Sample
 
-METHOD_START = "<!-- `inv bench` replaces everything above this line. -->"
+SUMMARY_START = "### On the emulation"
+METHOD_START = "<!-- `inv bench` replaces the section above this line. -->"
 METHOD_END = "<!-- `inv bench` replaces everything below this line. -->"
 _SUMMARY = (
     "Each ratio is pvefleet's median time divided by that of the baseline, so 1.00 means no overhead. "
-    "All times were measured on the lab."
+    "These times are from the lab, which emulates Proxmox's programs."
 )
 
 
@@ -123,7 +124,7 @@ def format_summary(results: Sequence[Results], problems: Sequence[str] = ()) -> 
     failed_cases = (f"{table.title}, {row.name}: {row.sample.failure}" for table, row in cases if row.sample.failure)
     failures = "".join(f"- {failure}\n" for failure in (*problems, *failed_cases))
     parts.append(f"These benchmarks failed:\n\n{failures}" if failures else "No benchmark failed.\n")
-    return "## Summary\n\n" + "".join(f"{part}\n" for part in parts)
+    return f"{SUMMARY_START}\n\n" + "".join(f"{part}\n" for part in parts)
 
 
 def format_details(environment: str, results: Sequence[Results]) -> str:
@@ -138,9 +139,10 @@ def format_details(environment: str, results: Sequence[Results]) -> str:
 
 
 def updated_page(page: str, summary: str, details: str) -> str:
-    """Return a new results page, which keeps only the hand-written part of *page*."""
+    """Return a new results page, which keeps only the hand-written parts of *page*."""
+    on_real_programs = page.partition(SUMMARY_START)[0]
     method = page.split(METHOD_START)[-1].partition(METHOD_END)[0]
-    return f"# Benchmarks\n\n{summary}{METHOD_START}{method}{METHOD_END}\n\n{details}"
+    return f"{on_real_programs}{summary}{METHOD_START}{method}{METHOD_END}\n\n{details}"
 
 
 def _summary_row(comparison: Comparison) -> tuple[str, ...]:

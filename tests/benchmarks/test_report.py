@@ -12,6 +12,7 @@ from benchmarks.commands import BenchError
 from benchmarks.report import (
     METHOD_END,
     METHOD_START,
+    SUMMARY_START,
     Comparison,
     Growth,
     Results,
@@ -92,10 +93,10 @@ def test_benchmark_report_lists_the_resource_use() -> None:
     assert details.endswith("| status | 61.8 MiB |\n| logs | not measured |\n")
 
 
-def test_updating_the_benchmark_page_keeps_only_the_hand_written_part() -> None:
+def test_updating_the_benchmark_page_keeps_only_the_hand_written_parts() -> None:
     method = f"{METHOD_START}\n\nmethod\n\n{METHOD_END}\n\n"
-    page = updated_page(f"# Benchmarks\n\nold summary\n\n{method}old details\n", "summary\n\n", "details\n")
-    assert page == f"# Benchmarks\n\nsummary\n\n{method}details\n"
+    page = updated_page(f"real results\n\n{SUMMARY_START}\n\nold\n\n{method}old details\n", "summary\n\n", "details\n")
+    assert page == f"real results\n\nsummary\n\n{method}details\n"
 
 
 @pytest.fixture
@@ -120,6 +121,8 @@ def test_full_benchmark_run_writes_the_summary_before_the_method_and_the_details
     headings = [line.lstrip("# ") for line in text.splitlines() if line.startswith("#")]
     assert headings[1:] == [
         "Summary",
+        "On real programs",
+        "On the emulation",
         "Running the benchmarks",
         "Method",
         "Where the time goes",
