@@ -18,10 +18,9 @@ from pvefleet.app.read_only import require_allowed
 from pvefleet.app.statements import ask_for_statements, refuse_placeholders
 from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, join_with_or, validate_arguments
 from pvefleet.core.advice import pvefleet_step, suggest
-from pvefleet.core.errors import ExitCode, PvefleetError, SourceUnread, Undelivered, UsageError
+from pvefleet.core.errors import ExitCode, PvefleetError, SourceUnread, Undelivered, UnknownResult, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_traits import DECLARED
-from pvefleet.facts.observation import Unread
 from pvefleet.views.cluster_selection import selected_cluster
 from pvefleet.views.ending import restore_sigint_handler
 from pvefleet.views.output import Output, inherited_output, plan_format
@@ -87,7 +86,7 @@ class FleetTask(TaskDefinition):
                 require_cluster(context.fleet, self.standalone_command)
             try:
                 result = self.body(context, *rest, **kwargs)
-            except Unread as error:
+            except UnknownResult as error:
                 if options is not None:
                     raise
                 raise SourceUnread(

@@ -94,6 +94,10 @@ class Refused(PvefleetError):
     exit_code = ExitCode.REFUSED
 
 
+class UnknownResult(Refused):
+    """A result depends on a source that was not read."""
+
+
 class SourceUnread(Refused):
     """A report cannot be created, because a source that it depends on was not read."""
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, fields, is_dataclass, replace
 from enum import StrEnum
 from typing import Any, Generic, TypeVar
 
-from pvefleet.core.errors import Refused
+from pvefleet.core.errors import UnknownResult
 
 T = TypeVar("T")
 D = TypeVar("D")
@@ -90,7 +90,7 @@ class Seen(Generic[T]):
         return self.problem.kind if self.problem else None
 
 
-class Unread(Refused):
+class Unread(UnknownResult):
     """Code has asked for the value of the observation *seen*, which has none. The result of that code is unknown."""
 
     def __init__(self, seen: Seen[Any]) -> None:

@@ -86,7 +86,7 @@ def leftover_snapshots(facts: ClusterFacts, guest: Guest, name: str, disks: Mapp
 
     ZFS disks need ZFS, LVM-thin needs LOCAL_VOLUMES, and the other storages need VOLUMES.
     """
-    storages, pool = replication_view(facts).storages.value, pool_of(facts, guest.node)
+    storages, pool = replication_view(facts).storages.or_else({}), pool_of(facts, guest.node)
     for key, volume in disks.items() if name not in expected_snapshots(guest) else ():
         storage, _, disk = volume.partition(":")
         backend = backend_of(storages[storage]) if storage in storages else None

@@ -16,7 +16,6 @@ from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.verdict import MET, Blocker, Verdict, blocked, unmet
 from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.finding import Finding
-from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.pending_imports import PendingImport, Role
@@ -28,7 +27,7 @@ from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.import_commands import end_imports_lines
 
 if TYPE_CHECKING:
-    pass
+    from pvefleet.engine.steps import ActionStep
 
 Place = tuple[str, int]
 """A node and a VMID."""
