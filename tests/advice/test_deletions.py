@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
+from itertools import chain
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -18,6 +20,7 @@ from pvefleet.core.advice import native_step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.observation import Unread
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
@@ -142,8 +145,10 @@ def orphan_commands(facts: ClusterFacts) -> Iterable[str]:
 def obstacle_commands(facts: ClusterFacts) -> Iterator[str]:
     for guest in guests_by_vmid(facts).values():
         snapshots = volume_fit.leftover_snapshots(facts, guest, "vzdump", volume_fit.attached_disks(guest))
-        for obstacle in (*snapshots, *volume_fit.old_image_obstacles(facts, guest, "pve02")):
-            yield from (step.command for step in obstacle.fix)
+        # Without storage.cfg, the search for old images raises, which refuses the plan.
+        with suppress(Unread):
+            for obstacle in chain(snapshots, volume_fit.old_image_obstacles(facts, guest, "pve02")):
+                yield from (step.command for step in obstacle.fix)
 
 
 def restore_commands(facts: ClusterFacts) -> Iterable[str]:

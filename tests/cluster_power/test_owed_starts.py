@@ -300,4 +300,4 @@ def test_a_guest_stays_owed_after_the_shutdown_of_an_earlier_release(
     operator.type("fab cluster.start")
 
     assert operator.last.state is RunState.DONE, operator.transcript
-    assert owed.owed_guests(stage.world.facts(*owed.READS)).keys() == {110}
+    assert owed.owed_guests(stage.world.facts(*owed.READS)).value.keys() == {110}

@@ -181,7 +181,7 @@ def test_the_status_leads_back_the_backup_job_of_a_deleted_guest(
 def test_discarding_the_hold_of_an_existing_guest_needs_the_confirmation_text(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    operator = StageOperator(stage_with_owed_guests(tmp_path), monkeypatch, confirms=False).or_none
+    operator = StageOperator(stage_with_owed_guests(tmp_path), monkeypatch, confirms=False)
     world = operator.stage.world
     operator.type("fab guest.start 102 --discard")
     assert isinstance(operator.last, Refused)

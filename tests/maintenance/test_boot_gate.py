@@ -72,7 +72,8 @@ def test_boot_failure_caused_by_the_upgrade_can_be_accepted_on_resume(tmp_path: 
     stopped = run(stage, UPDATE_AND_REBOOT)
     (refused,) = (step for step in stopped.steps if step.phase == "refused")
     assert (stopped.state, refused.id, boot_counts(stage)[NODE]) == (RunState.STOPPED, "check-boot/pve02", 1)
-    assert "--accept BOT-E-0001:pve02=REASON" in refused.why
+    assert any("--accept BOT-E-0001:pve02=REASON" in step.text for step in stopped.advice)
+    assert stopped.next_command.endswith("node.check-boot pve02")
     with pytest.raises(UsageError, match="does not match"):
         resume(stage, tmp_path, "BOT-E-0006=another failure")
 

@@ -278,7 +278,7 @@ def test_noout_left_by_a_node_shutdown_is_cleared_once_ceph_is_healthy(stage: St
     assert run(stage, Shutdown("pve02")).state is RunState.DONE
     facts = stage.process("away").run_context().observe(ceph_steps.RECOVERY_READS)
     noout_nodes = ceph_steps.leftover_noout_nodes(facts)
-    step = ceph_steps.unset_noout_when_healthy(noout_nodes)
+    step = ceph_steps.unset_noout_step(noout_nodes, when_healthy=True)
     assert not first_unmet(step.gate, facts).met
 
     stage.power_on("pve02")
