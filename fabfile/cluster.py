@@ -124,9 +124,7 @@ def check(c, only="", waivers="", nagios=False, prometheus=None, quiet=False):
     positional=("node",),
     reads=True,
     local=True,
-    help={
-        "since": "An age (2h, 3d) or a local time (2026-11-24 22:00), up to 30 days before the last healthy state."
-    },
+    help={"since": "An age (2h, 3d) or a local time (2026-11-24 22:00), up to 30 days before the last healthy state."},
 )
 def changes(c, since=""):
     """Show what changed and where nodes differ.

@@ -1,4 +1,4 @@
-"""Choose the next tests of a soak: those that have waited longest. No I/O."""
+"""Choose the next tests of a soak, by how long each test has waited. No I/O."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Case = tuple[str, str]
 
 
 def waiting_order(tests: Mapping[str, Sequence[str]], last_run: Mapping[Case, float], seed: str) -> list[Case]:
-    """Return all cases, the longest waiting first. Among those that have never run, files are shuffled."""
+    """Return all cases, the longest waiting first. Files of cases that have never run are shuffled."""
 
     def rank(case: Case) -> tuple[float, float]:
         suite, test = case
