@@ -91,7 +91,7 @@ def _failed_start_finding(facts: ClusterFacts, node: str, start: FailedStart) ->
     evidence = [*(line for line in start.errors if not line.endswith(error)), f"task {start.upid}"]
     fix, cause = ONBOOT_START_FAILED.fix, why_start_fails(facts, start.vmid)
     if cause:
-        evidence.insert(0, f"cause: {cause.why}")
+        evidence.insert(0, cause.as_cause_of(error))
         fix = tuple(
             dict.fromkeys((*cause.fix, pvefleet_step("Then start the guest", f"pvefleet guest.start {start.vmid}")))
         )

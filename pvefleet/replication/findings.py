@@ -286,7 +286,7 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
         if _cannot_run_now(view, row):
             fix: Fix = ()
         elif cause := _cause(facts, row):
-            evidence.insert(0, f"cause: {cause.why}")
+            evidence.insert(0, cause.as_cause_of(row.reason or ""))
             fix = (*cause.fix, _RUN_AGAIN)
         elif "No common base snapshot" in (row.reason or ""):
             # The blocking volume may have been renamed since.

@@ -43,7 +43,10 @@ def describe(suspect: Change | Difference, *, with_headings: bool = False) -> De
     if usual is None or value is None:
         summary = f"missing, but exists on {others}" if usual else f"does not exist on {others}"
     elif usual.access != value.access:
-        return Description(_label(key), f"{value.access}, but {usual.access} on {others}")
+        summary = f"{value.access}, but {usual.access} on {others}"
+        if usual.checksum == value.checksum:
+            return Description(_label(key), summary)
+        summary += "; the content also differs"
     else:
         summary = f"differs from {others}"
     return Description(_label(key), summary, _lines(usual, value, with_headings))

@@ -65,6 +65,10 @@ class Obstacle:
     names: tuple[str, ...] = ()
     fix: Fix = ()
 
+    def as_cause_of(self, error: str) -> str:
+        """Return the line of evidence for a finding that quotes *error*. The line does not repeat the error."""
+        return f"cause: {self.why.removesuffix(f': {error}')}"
+
 
 @dataclass(frozen=True, slots=True)
 class Doubt:

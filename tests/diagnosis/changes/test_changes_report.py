@@ -210,6 +210,12 @@ def test_founding_node_does_not_differ_from_the_nodes_that_joined(size):
             Value("key", None, "0666 root:root"),
             "0666 root:root, but 0400 or 0644 root:root on pve01, pve03",
         ),
+        (
+            "pve02",
+            AUTHKEY,
+            Value("other", None, "0666 root:root"),
+            "0666 root:root, but 0400 or 0644 root:root on pve01, pve03; the content also differs",
+        ),
         ("pve01", KNOWN_HOSTS, plain_value(["pve02 ssh-rsa old"]), "does not exist on pve02, pve03"),
         ("pve01", BACKUP_LOGS, Value("file", (), "0755 root:root"), "does not exist on pve02, pve03"),
     ],

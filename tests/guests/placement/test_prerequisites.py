@@ -202,6 +202,17 @@ def test_a_failing_job_and_its_plan_name_the_part_of_the_login_that_fails(world,
     assert only(run("cluster.status"), "REP-W-0002").advice[:-1] == refusal.advice
 
 
+def test_the_cause_of_a_failing_job_does_not_repeat_the_error_of_the_job(world, run) -> None:
+    error = "Unable to negotiate with 10.77.0.1 port 22: no matching cipher found."
+    world.job("120-0", "pve01", on="pve02", fails=1, error=error)
+    world.login_errors["pve02", "pve01"] = error
+
+    finding = only(run("cluster.status"), "REP-W-0002")
+
+    assert finding.message.endswith(error)
+    assert finding.evidence[0] == "cause: pve02 cannot log in to pve01 at 10.77.0.1"
+
+
 @pytest.mark.parametrize("change", ["guest.migrate 100 pve01", "ha.migrate 103 pve01", "node.drain pve02"])
 def test_every_migration_is_refused_if_the_source_cannot_log_in(world, run, change) -> None:
     world.login_errors = {("pve02", target): DAMAGED_KEY for target in ("pve01", "pve03")}
