@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.engine.commands import REFUSED, UNLIMITED, Command
-from pvefleet.engine.tasks_on_node import RUNNING
+from pvefleet.engine.tasks_on_node import BACKLOG, RUNNING
 from pvefleet.facts.runs.detached import FOLDER, UNIT
 
 _START_SECONDS = 20.0
@@ -85,5 +85,14 @@ def watch_task(node: str, task: str, *, writable: bool = False) -> Command:
 
 def watch_queue(node: str) -> Command:
     """Return a watch command that waits a few seconds for all queued commands on a node to end."""
-    argv = ("flock", "-w", f"{_WATCH_SECONDS:g}", f"{FOLDER}/{RUNNING}", "true")
+    return _watch_lock(node, RUNNING)
+
+
+def watch_backlog(node: str) -> Command:
+    """Return a watch command that waits a few seconds for all queued commands on a node to start."""
+    return _watch_lock(node, BACKLOG)
+
+
+def _watch_lock(node: str, name: str) -> Command:
+    argv = ("flock", "-w", f"{_WATCH_SECONDS:g}", f"{FOLDER}/{name}", "true")
     return Command(node, argv, 2 * _WATCH_SECONDS)

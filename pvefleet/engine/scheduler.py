@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Callable, Collection, Generator, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any
 
 from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.runs.report import RunEvent
@@ -20,7 +19,15 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.remote_files import run_script
-from pvefleet.engine import guard, journal_copies, lease, queued_tasks, quorum_gains, stale_leases, step_execution
+from pvefleet.engine import (
+    guard,
+    journal_copies,
+    lease,
+    queued_tasks,
+    quorum_gains,
+    stale_leases,
+    step_execution,
+)
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.blockers import awaited_text
 from pvefleet.engine.cfs_locks import LockWaiter
@@ -34,13 +41,12 @@ from pvefleet.engine.object_states import Observation
 from pvefleet.engine.poll_pacing import MANY_LANES, PollPacer
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.running_lanes import RunningLane, follows, waiting_for, watch_commands
 from pvefleet.engine.settling import Settling, wait_state
 from pvefleet.engine.split_brain import SplitBrainWatch
 from pvefleet.engine.state_machine import (
     Act,
-    AwaitGate,
     Delayed,
-    Effect,
     Failed,
     History,
     NotRun,
@@ -48,7 +54,6 @@ from pvefleet.engine.state_machine import (
     Pausing,
     Phase,
     Record,
-    Settle,
     Stopped,
     Withheld,
     drive_lane,
@@ -61,45 +66,6 @@ from pvefleet.facts.observation import Unread
 from pvefleet.facts.section import Reads
 
 _WRITE_TIMEOUT = 10.0
-
-
-@dataclass
-class _RunningLane:
-    """A running lane and the effect that it is waiting for, which is None once the lane has ended."""
-
-    lane: Lane
-    _effects: Generator[Effect, Any, Stopped | None]
-    effect: Effect | None = None
-    stopped: Stopped | None = None
-    settling: Settling | None = None
-    last_reported: str = ""
-
-    def __post_init__(self) -> None:
-        self.send(None)
-
-    def send(self, value: Any) -> None:
-        """Send the result of the current effect to the lane, and store its next effect or its outcome."""
-        self.settling = None
-        try:
-            self.effect = self._effects.send(value)
-        except StopIteration as end:
-            self.effect, self.stopped = None, end.value
-
-    @property
-    def awaits_last_step(self) -> bool:
-        """Whether the lane's last step has acted, and only its result is pending."""
-        return isinstance(self.effect, Settle) and self.effect.step.id == self.lane.steps[-1].id
-
-    def reads(self, now: float) -> Reads:
-        """Return the sections that the lane needs from the next poll."""
-        if isinstance(self.effect, Observe):
-            return self.effect.reads
-        step = self.effect.step  # type: ignore[union-attr]
-        reads = step.reads | self.settling.extra_reads(now) if self.settling else step.reads
-        if isinstance(self.effect, AwaitGate):
-            return reads | step.gate_reads
-        ahead = self.settling is not None and self.settling.may_end(now)
-        return reads | self.effect.next_reads if ahead else reads  # type: ignore[union-attr]
 
 
 @dataclass
@@ -153,7 +119,7 @@ class Scheduler:
         if self.announcer:
             self.announcer.begin(lanes, history)
         waiting, final = [lane for lane in lanes if not lane.final], [lane for lane in lanes if lane.final]
-        playing, stops = list[_RunningLane](), list[Stopped]()
+        playing, stops = list[RunningLane](), list[Stopped]()
         while True:
             ended = [player for player in playing if player.effect is None]
             playing = [player for player in playing if player.effect is not None]
@@ -167,13 +133,13 @@ class Scheduler:
             if any(player.effect is None for player in playing):
                 continue
             if playing:
-                self._round(playing, last=all(_follows(lane, playing) for lane in waiting))
+                self._round(playing, last=all(follows(lane, playing) for lane in waiting))
             elif final and not (waiting or stops):
                 waiting, final = final, []
             elif self._stopping or not waiting:
                 return tuple(stops)
 
-    def _admit(self, waiting: Sequence[Lane], playing: list[_RunningLane], history: History) -> list[Lane]:
+    def _admit(self, waiting: Sequence[Lane], playing: list[RunningLane], history: History) -> list[Lane]:
         """Start the current wave's lanes whose resources have a free slot, and return the other lanes."""
         used = Counter(use.name for player in playing for use in player.lane.uses)
         wave = min((lane.wave for lane in (*waiting, *(player.lane for player in playing))), default=0)
@@ -181,23 +147,23 @@ class Scheduler:
         for lane in waiting:
             if lane.wave == wave and all(used[use.name] < use.max_parallel for use in lane.uses):
                 used.update(use.name for use in lane.uses)
-                playing.append(_RunningLane(lane, drive_lane(lane, history)))
+                playing.append(RunningLane(lane, drive_lane(lane, history)))
             else:
                 still_waiting.append(lane)
         return still_waiting
 
-    def _round(self, playing: Sequence[_RunningLane], *, last: bool) -> None:
+    def _round(self, playing: Sequence[RunningLane], *, last: bool) -> None:
         """Serve the lanes that need no poll, or else poll once for all. *last*: no lane starts before they all end."""
         if self.announcer:
             self.announcer.update((player.effect for player in playing), self.holders)
-        if records := _waiting_for(Record, playing):
+        if records := waiting_for(Record, playing):
             self._record(records)
-        elif acts := _waiting_for(Act, playing):
+        elif acts := waiting_for(Act, playing):
             self._act(acts)
         elif not self._serve_from_cache(playing):
             self._wait(playing, last=last)
 
-    def _serve_from_cache(self, players: Sequence[_RunningLane]) -> bool:
+    def _serve_from_cache(self, players: Sequence[RunningLane]) -> bool:
         """Serve the lanes that accept cached facts, and return whether there were any."""
         answers = [
             (player, facts)
@@ -210,7 +176,7 @@ class Scheduler:
             player.send(facts)
         return bool(answers)
 
-    def _record(self, players: Sequence[_RunningLane]) -> None:
+    def _record(self, players: Sequence[RunningLane]) -> None:
         records = [player.effect for player in players if isinstance(player.effect, Record)]
         # A hidden step that had nothing to do is not journaled, and is reported only if it was shown before.
         journaled = [
@@ -231,7 +197,7 @@ class Scheduler:
         for player in players:
             player.send(None)
 
-    def _act(self, players: Sequence[_RunningLane]) -> None:
+    def _act(self, players: Sequence[RunningLane]) -> None:
         """Run the commands of the current steps of *players*."""
         if self._stopping:
             for player in players:
@@ -281,7 +247,7 @@ class Scheduler:
         for player, step in zip(players, steps, strict=True):
             player.send(answers.get(step.id))
 
-    def _refuse_data_loss(self, players: Sequence[_RunningLane], steps: Sequence[Step]) -> bool:
+    def _refuse_data_loss(self, players: Sequence[RunningLane], steps: Sequence[Step]) -> bool:
         """Answer the lanes whose steps endanger unreplicated data, and return whether there were any."""
         refusals = self.data_guard.refusals(steps, lambda reads: self.poller.cached(reads) or self.poller.poll(reads))
         for player, step in zip(players, steps, strict=True):
@@ -289,7 +255,7 @@ class Scheduler:
                 player.send(Withheld(why) if self.reverts and why != HA_UNREAD else NotRun(why))
         return bool(refusals)
 
-    def _refuse_unsafe_starts(self, players: Sequence[_RunningLane], steps: Sequence[Step]) -> bool:
+    def _refuse_unsafe_starts(self, players: Sequence[RunningLane], steps: Sequence[Step]) -> bool:
         """Check the starts that follow if *steps* give quorum. Return whether a lane was answered and must not act."""
         for player, step in zip(players, steps, strict=True):
             if not isinstance(step, ActionStep) or step.gives_quorum is None:
@@ -326,15 +292,13 @@ class Scheduler:
             self.header = _add_late_node_to_journal(name, self.header, entries, self.lease, self.context, holders)
         return failures
 
-    def _wait(self, players: Sequence[_RunningLane], *, last: bool) -> None:
+    def _wait(self, players: Sequence[RunningLane], *, last: bool) -> None:
         """Poll once for all waiting lanes, and pause if none of them advances."""
         self._flush_journal()
         time = self.context.time
         for player in players:
             player.settling = player.settling or wait_state(player.effect, time.monotonic())
-        # The last queued tasks are watched together, because no later step would be delayed by that.
-        together = last and all(player.lane.queued and player.awaits_last_step for player in players)
-        watched = self._watch(players) if together or len(players) == 1 else 0.0
+        watched = self._watch(watch_commands(players, last=last))
         if len(players) > MANY_LANES and not watched:
             ahead = all(player.lane.queued for player in players)
             time.pause(self._pace.next_delay(time.monotonic(), waiting=len(players), ahead=ahead))
@@ -364,15 +328,8 @@ class Scheduler:
             )
             time.pause(max(0.0, pause - watched))
 
-    def _watch(self, players: Sequence[_RunningLane]) -> float:
-        """Run the steps' ``watch`` commands, which exit when a poll is worthwhile. Return the seconds spent."""
-        watches: dict[str, Command] = {}
-        for player in players:
-            effect, settling = player.effect, player.settling
-            # A step whose checks pass and only have to stay stable needs no watch.
-            is_passing = settling is not None and settling.passing_since is not None
-            if isinstance(effect, Settle) and isinstance(effect.step, ActionStep) and not is_passing:
-                watches.update((watch.node, watch) for watch in effect.step.watch)
+    def _watch(self, watches: Mapping[str, Command]) -> float:
+        """Run a watch command on each of these nodes, and return the seconds spent."""
         if not watches:
             return 0.0
         began = self.context.time.monotonic()
@@ -383,7 +340,7 @@ class Scheduler:
         )
         return self.context.time.monotonic() - began
 
-    def _emit_waiting(self, player: _RunningLane, settling: Settling, now: float, *, alone: bool) -> None:
+    def _emit_waiting(self, player: RunningLane, settling: Settling, now: float, *, alone: bool) -> None:
         """Report what a lane is waiting for. If there are several lanes, report only changes."""
         if alone or player.last_reported != settling.why:
             player.last_reported = settling.why
@@ -484,16 +441,6 @@ class Scheduler:
                 check_only=not isinstance(step, ActionStep),
             )
         )
-
-
-def _follows(lane: Lane, playing: Sequence[_RunningLane]) -> bool:
-    """Return whether *lane* cannot start until all lanes of *playing* have ended."""
-    exclusive = {use for use in lane.uses if use.max_parallel == 1}
-    return lane.wave > playing[0].lane.wave or all(exclusive.intersection(player.lane.uses) for player in playing)
-
-
-def _waiting_for(kind: type[Any], playing: Sequence[_RunningLane]) -> list[_RunningLane]:
-    return [player for player in playing if isinstance(player.effect, kind)]
 
 
 def _take_lease_on_late_node(name: str, run_lease: Lease, facts: ClusterFacts, context: RunContext) -> None:

@@ -23,6 +23,8 @@ FOLDER = f"{BASE}/tasks"
 """Contains a directory per task, a lock file per slot, and a FIFO that is written to whenever a slot is released."""
 RUNNING = ".running"
 """Every process with unfinished tasks holds a shared lock on this file. Lock it exclusively to wait for them all."""
+BACKLOG = ".next"
+"""A process holds the lock on this file until all its tasks have started."""
 FAILED, REFUSED, TIMED_OUT, MISSING = 1, 75, 124, 127
 """Exit statuses: general failure, certainly nothing done, timeout, and program not found."""
 _PRECHECK_TIMEOUT = 10
@@ -186,7 +188,7 @@ def _register(task: Task, process: str, write: int) -> bool:
 def _run_queue(tasks: Sequence[Task], before: dict[str, str | None], may_act: Callable[[], bool]) -> None:
     """Run each task when a slot is free. Across all processes, the longest-waiting task gets the next slot."""
     runs: list[Run] = []
-    with open(f"{FOLDER}/.next", "w") as queue:
+    with open(f"{FOLDER}/{BACKLOG}", "w") as queue:
         fcntl.flock(queue, fcntl.LOCK_EX)
         bell = os.open(f"{FOLDER}/.bell", os.O_RDWR | os.O_NONBLOCK)
         for index, task in enumerate(tasks):

@@ -15,17 +15,18 @@ from pvefleet.cluster.runs.report import RunEvent, RunReport, RunState
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.core.finding import Finding
-from pvefleet.engine import journal_copies, planning, runs
-from pvefleet.engine.commands import Command
+from pvefleet.engine import detached, journal_copies, planning, runs
+from pvefleet.engine.commands import Command, Queued
 from pvefleet.engine.guard import MAX_KEPT_RUNS
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lanes import Lane, Use
+from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from tests.support.in_memory.call import Call
+from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
@@ -161,6 +162,18 @@ class PackThenVerify(Pack):
         yield Lane((step,), tuple(Use(f"lane:{number}") for number in range(self.awaited)))
 
 
+@dataclass(frozen=True, slots=True)
+class PackInQueue(Pack):
+    """A variant of Pack in which pve01 packs two crates at a time, and has three more in its queue."""
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        for number, lane in enumerate(Pack.lanes(self, premise)):
+            queued = Queued(f"crate{number}", 60.0, 2)
+            command = Command("pve01", ("systemctl", "start", f"crate{number}"), 5.0, queued=queued)
+            step = replace(lane.steps[0], act=(command,), watch=(detached.watch_queue("pve01"),), timeout=600.0)
+            yield Lane((step,), (Use("node:pve01", 5),), queued=True)
+
+
 def make_stage(directory: Path, crates: Crates) -> Stage:
     stage = Stage(directory)
     stage.on("^systemctl start", crates.pack)
@@ -249,6 +262,27 @@ def test_queued_lanes_are_watched_together_unless_that_could_delay_a_waiting_lan
 
     assert report.state is RunState.DONE
     assert any(event.event == "waiting" for event in process.events) is not watched
+
+
+def test_a_node_with_waiting_tasks_is_polled_rarely_and_never_becomes_idle(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    crates, polls, poll = Crates(seconds=0.0), [], Poller.poll
+    stage = make_stage(tmp_path / "stage", crates)
+    began = stage.now
+
+    def pack_slowly(call: Call) -> Work:
+        yield 10.0
+        return crates.pack(call)
+
+    stage.on("^systemctl start", pack_slowly)
+    monkeypatch.setattr(Poller, "poll", lambda self, reads: polls.append(reads) or poll(self, reads))
+
+    report = start(stage.process("one"), PackInQueue(20))
+
+    assert report.state is RunState.DONE
+    assert stage.now - began < 105, "the crates take 100 s"
+    assert len(polls) < 45, "one poll in 5 s, and one for the gates of each pair"
 
 
 def test_a_blocked_lane_waits_up_to_its_gate_timeout_while_other_lanes_continue(tmp_path: Path) -> None:

@@ -18,6 +18,7 @@ from typing import Any
 from lab.pve.cfs import CommandError
 from pvefleet.core.evidence import Proof
 from pvefleet.core.node import CommandResult
+from pvefleet.engine.tasks_on_node import BACKLOG
 from pvefleet.facts.quorum import fallback
 from pvefleet.facts.runs import held_run, last_shutdown
 from pvefleet.facts.sources import Source
@@ -28,7 +29,7 @@ from tests.support.in_memory.programs import corosync, guests, power, replicatio
 from tests.support.in_memory.programs.ha import ROUND_SECONDS, HaDaemons
 from tests.support.in_memory.programs.table import UNRECORDED, run_program
 from tests.support.in_memory.shell import Shell
-from tests.support.in_memory.tasks import Tasks
+from tests.support.in_memory.tasks import Task, Tasks
 from tests.support.in_memory.world import World
 
 _MAX_IDLE_ROUNDS = 100
@@ -262,8 +263,11 @@ class Stage:
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run one of the engine's scripts on a node."""
-        if argv[0] == "flock" or "pvefleet-ended" in argv:
-            return self._watch(name, "" if argv[0] == "flock" else argv[4])
+        if "pvefleet-ended" in argv:
+            return self._watch(name, lambda task: task.folder.name == argv[4])
+        if argv[0] == "flock":
+            is_backlog = argv[3].endswith(BACKLOG)
+            return self._watch(name, lambda task: bool(task.max_parallel) and not (is_backlog and task.has_started))
         try:
             result = self.shell.run(name, argv, text, sh=self.sh)
         except Interrupted:
@@ -277,13 +281,11 @@ class Stage:
         self.advance_time(0.05)
         return result
 
-    def _watch(self, name: str, task: str) -> CommandResult:
-        """Wait a few seconds for a task to end, or for all queued tasks of the node."""
+    def _watch(self, name: str, is_awaited: Callable[[Task], bool]) -> CommandResult:
+        """Wait a few seconds, or until the node has no awaited task."""
         end = self.now + _WATCH_SECONDS
         self.advance_time(0.05)
-        while self.now < end and any(
-            live.node == name and (live.folder.name == task if task else live.max_parallel) for live in self.tasks.live
-        ):
+        while self.now < end and any(task.node == name and is_awaited(task) for task in self.tasks.live):
             self.advance_time(0.5)
         return CommandResult(0, b"", b"")
 
