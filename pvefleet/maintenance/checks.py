@@ -51,6 +51,18 @@ def crm_node_state(view: HaModel, node: str) -> str:
     return state if view.has_active_master or state == "maintenance" else "online"
 
 
+def is_not_leaving_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that maintenance mode is not about to end. Until it has ended, the CRM ignores a request to enable it."""
+    view = build_ha_model(facts)
+    queue = view.files.commands.or_none if view.files else None
+    if queue and f"disable-node-maintenance {node}" in queue.lines:
+        return unmet(f"the CRM has not yet processed a request to disable maintenance mode on {node}")
+    is_disabled = view.manager is not None and node not in view.manager.maintenance_requested
+    if is_disabled and view.has_active_master and view.node_states.get(node) == "maintenance":
+        return unmet(f"{node} is still leaving maintenance mode")
+    return MET
+
+
 def in_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that maintenance mode is requested, and that both the CRM and the node's LRM have entered it."""
     view = build_ha_model(facts)
@@ -58,6 +70,8 @@ def in_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet("the CRM status could not be read")
     if node not in view.manager.maintenance_requested:
         return unmet(f"{node} is not in maintenance mode")
+    if not (staying := is_not_leaving_maintenance(facts, node=node)).met:
+        return staying
     lrm = next((candidate for candidate in view.lrms if candidate.name == node), None)
     if lrm is None or lrm.status is None or lrm.status.mode != "maintenance":
         return unmet(f"the LRM on {node} has not entered maintenance mode yet")

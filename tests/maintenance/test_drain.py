@@ -287,6 +287,20 @@ def test_second_undrain_has_no_guests_to_migrate_back(stage: Stage) -> None:
 
 
 @pytest.mark.slow
+def test_drain_enables_maintenance_mode_again_if_a_request_to_disable_it_is_queued(stage: Stage) -> None:
+    stage.run("pve01", "ha-manager crm-command node-maintenance enable pve02")
+    stage.advance_time(120)
+    stage.run("pve01", "ha-manager crm-command node-maintenance disable pve02")
+
+    report = run(stage, Drain("pve02"))
+    stage.advance_time(60)
+
+    assert report.state is RunState.DONE, report.steps
+    assert "pve02" in stage.world.ha.manager["node_request"]
+    assert "pve02" not in running_guests(stage).values()
+
+
+@pytest.mark.slow
 def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage: Stage) -> None:
     """HA moves its guest slowly, so an operator stops waiting and disables maintenance mode with ``ha-manager``."""
     stage.seconds["migrate"] = 100
