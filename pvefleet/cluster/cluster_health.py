@@ -227,10 +227,9 @@ def is_ha_settled(facts: ClusterFacts, *, except_nodes: Collection[str] = ()) ->
     if view.has_resources and not view.has_active_master:
         return unmet("the HA manager (CRM) is not updating its status")
     for lrm in (lrm for lrm in view.lrms if lrm.name not in except_nodes):
-        state = view.node_states.get(lrm.name)
-        if state is None and view.has_resources:
+        if lrm.name not in view.node_states and view.has_resources:
             return unmet(f"{lrm.name} is not listed in the HA manager status")
-        if state is not None and state not in ("online", "maintenance"):
+        if (state := view.crm_state_of(lrm.name)) not in ("online", "maintenance"):
             return unmet(f"the HA manager reports {lrm.name} in state {state}")
         if lrm.status is None and view.has_resources:
             return unmet(f"the status of the HA LRM on {lrm.name} could not be read")

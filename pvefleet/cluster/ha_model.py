@@ -101,6 +101,11 @@ class HaModel:
         """Whether a CRM master is updating its status."""
         return self.manager_age is not None and self.manager_age <= HA_STATUS_MAX_AGE
 
+    def crm_state_of(self, node: str) -> str:
+        """Return the CRM's state for *node*. An idle CRM leaves old states, of which only ``maintenance`` counts."""
+        state = self.node_states.get(node, "online")
+        return state if self.has_active_master or state == "maintenance" else "online"
+
     @property
     def available_nodes(self) -> Seen[frozenset[str]]:
         """The nodes on which HA could start a guest.

@@ -45,12 +45,6 @@ def _is_ha_unused(view: HaModel) -> bool:
     return known and not (view.has_resources or view.has_active_master)
 
 
-def crm_node_state(view: HaModel, node: str) -> str:
-    """Return the CRM's state for *node*. Without an active CRM, a stale state counts only if it is ``maintenance``."""
-    state = view.node_states.get(node, "online")
-    return state if view.has_active_master or state == "maintenance" else "online"
-
-
 def is_not_leaving_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that maintenance mode is not about to end. Until it has ended, the CRM ignores a request to enable it."""
     view = build_ha_model(facts)
@@ -167,7 +161,7 @@ def in_service(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet("the CRM status could not be read")
     if node in view.manager.maintenance_requested:
         return unmet(f"{node} is in maintenance mode")
-    state = crm_node_state(view, node)
+    state = view.crm_state_of(node)
     offline = any(agent.name == node and agent.member is False for agent in view.lrms)
     return MET if offline or state == "online" else unmet(f"the CRM still reports the state of {node} as {state}")
 
@@ -178,7 +172,7 @@ def accepts_guests(facts: ClusterFacts, *, node: str, is_returning: bool = False
     *is_returning* means that another lane of the run disables the node's maintenance mode.
     """
     view = build_ha_model(facts)
-    state = crm_node_state(view, node)
+    state = view.crm_state_of(node)
     if view.manager is not None and node in view.manager.maintenance_requested:
         why = f"maintenance mode was requested for {node}"
         return unmet(why) if is_returning else blocked(why)

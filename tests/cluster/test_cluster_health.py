@@ -100,6 +100,19 @@ def test_ha_counts_as_settled_in_a_cluster_without_ha_resources() -> None:
     assert cluster_health.is_ha_settled(World().facts(HA)).met
 
 
+@pytest.mark.parametrize(("manager_age", "is_settled"), [(5, False), (1000, True)], ids=["active", "idle"])
+def test_the_node_states_that_an_idle_crm_has_left_do_not_count(manager_age: int, is_settled: bool) -> None:
+    """A CRM without resources goes idle after 15 minutes, even while a node is down, and never updates that state."""
+    world = World()
+    world.add("vm:100", "pve01")
+    world.ha.resources = ""
+    world.ha.manager["service_status"].clear()
+    world.ha.manager["node_status"].update(pve03="unknown")
+    world.ha.manager_age = manager_age
+
+    assert cluster_health.is_ha_settled(world.facts(HA)).met is is_settled
+
+
 @pytest.mark.parametrize(
     ("state", "why", "transient"),
     [
