@@ -36,6 +36,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if bool(config.getoption("power_on")) != bool(config.getoption("power_off")):
         raise pytest.UsageError("--power-off and --power-on must be given together")
     config.addinivalue_line("markers", "storages(description, where): run only on the storages that *where* accepts")
+    config.addinivalue_line("markers", "one_node: the test does not need three nodes")
     config.pluginmanager.register(_TABLE)
 
 
@@ -100,12 +101,12 @@ def reports(tmp_path_factory: pytest.TempPathFactory) -> CommandLine:
 
 
 @pytest.fixture
-def pvefleet(cluster: Cluster, reports: CommandLine, pytestconfig: pytest.Config) -> Iterator[CommandLine]:
+def pvefleet(cluster: Cluster, reports: CommandLine, request: pytest.FixtureRequest) -> Iterator[CommandLine]:
     """The command line for tests that change the cluster. Every fixture that makes a change depends on this guard."""
-    if not pytestconfig.getoption("change_cluster"):
+    if not request.config.getoption("change_cluster"):
         pytest.skip("needs --change-cluster")
     _require_only_own_guests(cluster)
-    if len(cluster.nodes) < 3:
+    if len(cluster.nodes) < 3 and not request.node.get_closest_marker("one_node"):
         pytest.skip("needs three nodes")
     names = re.findall(r"cluster_name: (\S+)", cluster.first.read("/etc/pve/corosync.conf"))
     if names != [cluster.name] or cluster.configured("name").keys() != {node.name for node in cluster.nodes}:

@@ -12,6 +12,7 @@ SHORT, LONG = "s1", "before-the-upgrade"
 """Snapshot names of different lengths, because programs pad the columns of their listings."""
 
 
+@pytest.mark.one_node
 def test_snapshots_roll_back_and_leave_no_orphans(pvefleet, guest) -> None:
     node, program = guest.node, guest.program
     oldest = guest.write()
@@ -60,6 +61,7 @@ def test_replication_job_copies_and_removes_a_replica(cluster, pvefleet, vm) -> 
     assert (vm.volumes(cluster.first), vm.read()) == ([], data)
 
 
+@pytest.mark.one_node
 def test_restore_returns_the_backup_and_keeps_the_disk(cluster, pvefleet, guest) -> None:
     backups = [storage for storage in storages_of(cluster) if storage.options.get("path") == "/var/lib/vz"]
     if not (backups and backups[0].allows("backup")):
