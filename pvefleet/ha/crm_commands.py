@@ -75,8 +75,8 @@ def is_resource_on_node(facts: ClusterFacts, *, sid: str, node: str) -> Verdict:
         return MET
     queue = view.files.commands.or_none if view.files else None
     status_written_at = (view.manager.timestamp if view.manager else None) or 0
-    # The CRM empties the queue at the start of a cycle, but writes the results to its status only at the end.
-    if queue is not None and queue.changed_at is not None and (queue.lines or status_written_at <= queue.changed_at):
+    # The CRM rewrites the queue at the start of every cycle and its status at the end, usually in the same second.
+    if queue is not None and queue.changed_at is not None and (queue.lines or status_written_at < queue.changed_at):
         return unmet("the CRM is still processing its command queue")
     reason = f"HA did not move {sid}; see the migration task log on {service.node}"
     return Verdict(False, reason, final=True, needs_second_poll=True)

@@ -93,6 +93,13 @@ def test_a_pending_or_just_consumed_crm_command_does_not_count_as_a_failed_move(
     assert (verdict().met, verdict().final) == (False, False)
 
 
+def test_a_failed_move_is_noticed_although_the_crm_rewrites_its_empty_queue_in_every_cycle(tmp_path: Path) -> None:
+    world = make_ha_migration_stage(tmp_path).world
+    world.ha.commands, world.ha.commands_age = "\n", world.ha.manager_age
+
+    assert crm_commands.is_resource_on_node(world.facts(HA), sid="vm:100", node="pve03").final
+
+
 @pytest.mark.slow
 def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
