@@ -27,6 +27,12 @@ _PROBLEM = re.compile(
     r"|unsupported|missing|timeout|timed out|insufficient|undefined|unreachable|expired|mismatch|busy)\b|^kvm: ",
     re.IGNORECASE,
 )
+_LONG_LIST = re.compile(r"([^\s,]+),\S{60,}")
+
+
+def without_long_lists(error: str) -> str:
+    """Shorten each list that is too long to wrap, such as the ciphers of a server, to its first item."""
+    return _LONG_LIST.sub(r"\1,...", error)
 
 
 def first_specific_error(output: Iterable[str]) -> str:

@@ -17,6 +17,7 @@ from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
+from pvefleet.core.native_errors import without_long_lists
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind, Seen
@@ -277,10 +278,11 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
         if row.next is NextRun.TARGET_BACK:
             waiting[row.target].append(row)
             continue
-        evidence = [line for line in row.error.splitlines()[:2] if line.strip() != row.reason] + list(row.log)
+        reason = without_long_lists(row.reason or "")
+        evidence = [line for line in row.error.splitlines()[:2] if line.strip() != reason] + list(row.log)
         evidence.append(_age(row))
         times = "once" if row.fail_count == 1 else f"{row.fail_count} times in a row"
-        message = f"{_job_name(row)} from {row.source} to {row.target} has failed {times}: {row.reason}"
+        message = f"{_job_name(row)} from {row.source} to {row.target} has failed {times}: {reason}"
         kind = REPLICATION_KEEPS_FAILING if row.fail_count >= _PERSISTENT_FAILURES else REPLICATION_FAILED
         read_log, *alternatives = kind.fix
         if _cannot_run_now(view, row):

@@ -202,14 +202,16 @@ def test_a_failing_job_and_its_plan_name_the_part_of_the_login_that_fails(world,
     assert only(run("cluster.status"), "REP-W-0002").advice[:-1] == refusal.advice
 
 
-def test_the_cause_of_a_failing_job_does_not_repeat_the_error_of_the_job(world, run) -> None:
-    error = "Unable to negotiate with 10.77.0.1 port 22: no matching cipher found."
+def test_a_failing_job_has_its_long_error_only_once(world, run) -> None:
+    ciphers = "chacha20-poly1305@openssh.com,aes128-gcm@openssh.com,aes256-gcm@openssh.com,aes128-ctr,aes256-ctr"
+    error = f"Unable to negotiate with 10.77.0.1 port 22: no matching cipher found. Their offer: {ciphers}"
     world.job("120-0", "pve01", on="pve02", fails=1, error=error)
     world.login_errors["pve02", "pve01"] = error
 
     finding = only(run("cluster.status"), "REP-W-0002")
 
-    assert finding.message.endswith(error)
+    assert finding.message.endswith("Their offer: chacha20-poly1305@openssh.com,...")
+    assert sum(ciphers in line for line in finding.evidence) == 1
     assert finding.evidence[0] == "cause: pve02 cannot log in to pve01 at 10.77.0.1"
 
 
