@@ -168,7 +168,8 @@ _UNITS = (
     _mutation("pve-firewall-unit-edited", file("/usr/lib/systemd/system/pve-firewall.service"), restart("pve-firewall"),
               _edit("s|^ExecStart=.*|ExecStartPre=/usr/local/bin/load-ipsets\\n&|")),
     _mutation("port-taken", unit("dashboard", restore="disable --now"), restart("pveproxy"),
-              "systemctl enable $ITEM; systemctl stop pveproxy; systemctl start $ITEM; sleep 2"),
+              "systemctl enable $ITEM; systemctl stop pveproxy; systemctl start $ITEM\n"
+              "timeout 30 sh -c 'until ss -ltn | grep -q :8006; do sleep 0.2; done'"),
 )
 # fmt: on
 
