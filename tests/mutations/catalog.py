@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from tests.mutations.items import Item, file, package, packaged_file, unit
 from tests.mutations.triggers import (
+    API_PORT,
     BACKUP,
     BACKUP_TO_SERVER,
     COROSYNC,
@@ -167,7 +168,7 @@ _UNITS = (
               _write("[Service]", "Nice=10"), _EMPTY),
     _mutation("pve-firewall-unit-edited", file("/usr/lib/systemd/system/pve-firewall.service"), restart("pve-firewall"),
               _edit("s|^ExecStart=.*|ExecStartPre=/usr/local/bin/load-ipsets\\n&|")),
-    _mutation("port-taken", unit("dashboard", restore="disable --now"), restart("pveproxy"),
+    _mutation("port-taken", unit("dashboard", restore="disable --now"), API_PORT,
               "systemctl enable $ITEM; systemctl stop pveproxy; systemctl start $ITEM\n"
               "timeout 30 sh -c 'until ss -ltn | grep -q :8006; do sleep 0.2; done'"),
 )

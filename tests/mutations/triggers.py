@@ -28,6 +28,8 @@ def is_active(unit: str) -> Trigger:
 COROSYNC = Trigger("restart corosync && await_all_votes 12")
 PMXCFS = Trigger("restart pve-cluster && test -e /etc/pve/.members")
 SSHD = restart("ssh")
+API_PORT = Trigger("restart pveproxy && sleep 2 && systemctl show -p NRestarts pveproxy | grep -x NRestarts=0")
+"""systemd restarts a pveproxy that cannot bind its port, so the unit is active again and again for a moment."""
 VM_START = Trigger("qm stop $VM || true; qm start $VM")
 CT_START = Trigger("pct stop $CT || true; pct start $CT")
 REPLICATION_OUT = Trigger("pvesr run --id $CT-0")
