@@ -125,6 +125,7 @@ def test_full_benchmark_run_writes_the_summary_before_the_method_and_the_details
         "On the emulation",
         "Running the benchmarks",
         "Method",
+        "Real programs",
         "Where the time goes",
         "Manual measurements",
         "Environment",
