@@ -296,6 +296,10 @@ def maintenance_is_requested(state: State, node: str) -> None:
     state.world.ha.manager["node_request"] = {node: {"maintenance": 1}}
 
 
+def end_of_maintenance_is_queued(state: State, node: str) -> None:
+    state.world.ha.commands = f"disable-node-maintenance {node}\n"
+
+
 def ha_files_are_unreadable(state: State) -> None:
     for node in state.world.nodes.values():
         node.overrides["ha-files"] = (3, "", "Input/output error")
