@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from pvefleet.findings.quorum import STARTALL_WORKER
 from pvefleet.runbooks.conditions import Conditions
 from pvefleet.runbooks.grammar import parse_runbook
 from pvefleet.runbooks.values import NodeValue
@@ -30,6 +31,9 @@ def test_every_runbook_step_that_gives_quorum_natively_checks_the_waiting_starts
         for step in parse_runbook(file.read_text(), name=file.stem, language="en", file=file.name).steps:
             if (command := GIVES_QUORUM.search(step.native.text)) and not DISCARDS_DATABASE.search(step.native.text):
                 has_check = any(f"no_outdated_start({command[1]})" in condition.text for condition in step.before)
+                # pvefleet cannot test a node on whose console the operator has to type.
+                if step.human.text:
+                    has_check = f"# ! pgrep -af {STARTALL_WORKER}" in step.native.text[: command.start()]
                 (checked if has_check else unchecked).append((file.stem, step.title.text))
 
     assert len(checked) > 8
