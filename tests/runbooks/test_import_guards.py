@@ -17,7 +17,7 @@ from tests.support.runbook_shell import Shell
 
 DIRECTORY = Path(__file__).parents[2] / "runbooks"
 CLI = r"(qm|pct|cli }})"
-LOCAL_ACTION = re.compile(rf"{CLI} (start|restore|rollback)|qmrestore|startall|zfs (rename|rollback)")
+LOCAL_ACTION = re.compile(rf"{CLI} (start|restore|rollback)|qmrestore|(?<!:)startall|zfs (rename|rollback)")
 REMOTE_ACTION = re.compile(rf"{CLI} migrate|ha-manager .*(migrate|relocate|--state started)")
 GUARD = re.compile(r"(! |while |xargs -I % )pgrep -af {{ \S*imports|pgrep -cf {{ \S*imports }}` shows `0`")
 EXEMPT = {
