@@ -1,8 +1,9 @@
 """Read the durations of this node's tasks from `/etc/pvelab/durations.json`. Without an entry, a task adds no delay.
 
 The values are seconds. The keys are task types (`qmsnapshot`, `vzrollback`, …) and `zfs-send`, which applies to each
-snapshot sent. `clusterjoin` is the delay between the cluster accepting a new node and that node starting corosync. The
-file is read on every call, so a test can change it while the node is running.
+snapshot sent. `clusterjoin` is the delay between the cluster accepting a new node and that node starting corosync, and
+`qdevice-setup` is the delay between the exchange of certificates and the edit of corosync.conf. The file is read on
+every call, so a test can change it while the node is running.
 """
 
 from __future__ import annotations

@@ -69,10 +69,15 @@ def test_qdevice_setup_cleans_up_a_failed_attempt_and_resumes_after_a_kill(
         *(("QNT-W-0012", name) for name in four_nodes.names),
     ]
     four_nodes.install("pve01", "corosync-qdevice")
+    # The run reports a wait only if pvecm outlasts the five seconds for which the run watches the task on the node.
+    for name in four_nodes.names:
+        assert shell.ok(name, """echo '{"qdevice-setup": 10}' >/etc/pvelab/durations.json""")
 
     running = FabProcess(qdevice_operator.hosts, tmp_path / "one", "cluster.qdevice-setup", address, "--yes")
     run = running.until_waiting("qdevice/setup")["run"]
     running.kill()
+    for name in four_nodes.names:
+        assert shell.ok(name, "rm /etc/pvelab/durations.json")
     steps = run_change(qdevice_operator, tmp_path / "two", "run.resume", run)
 
     assert steps == {"qdevice/clean": "done", "qdevice/setup": "done"}

@@ -11,11 +11,12 @@ import shlex
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from lab.pve import cfs, cfs_lock
+from lab.pve import cfs, cfs_lock, durations
 from lab.pve.cfs import CommandError
 from lab.pve.layout import ETC_PVE
 from lab.pve.replication.remote import Remote
@@ -79,6 +80,7 @@ def setup(address: str, *, force: bool) -> int:
         shutil.rmtree(_NODE_DB)
     report = _Report()
     _exchange_certificates(address, nodes, before.sections["totem"].values["cluster_name"], report)
+    time.sleep(durations.seconds("qdevice-setup"))
     report.step("add QDevice to cluster configuration")
     with cfs_lock.held("file-corosync_conf"):
         config = conf.read()
