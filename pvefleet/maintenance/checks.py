@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from parsers.manager_status import ServiceStatus
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import COMMANDS_WAKE_CRM_SINCE, pve_release
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, blocked, failed_permanently, first_unmet, unmet
@@ -184,6 +185,10 @@ def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = 
     guest = guests_by_vmid(facts).get(vmid)
     if guest is None:
         return unmet(f"guest {vmid} was not found in the guest list")
+    # A member that hosts.toml does not list may be the node under another name.
+    peers = membership(facts).peers
+    if peers and all(peer.listed and peer.name != node for peer in peers):
+        return blocked(f"cannot migrate guest {vmid} to {node}: the node has been removed from the cluster")
     fit = destination(facts, node, MigrationMode.MIGRATE).fit(guest)
     if fit.obstacles:
         why = f"cannot migrate guest {vmid} to {node}: {fit.why}"
