@@ -69,16 +69,17 @@ def drain_for_removal_steps(
     yield node_steps.wait_for_ha_step(emptied).wrap_done(partial(_passes_or_node_off, leaving=leaving))
     for group in jobs:
         ids = tuple(job.id for job in group)
-        step = delete_step(
+        yield delete_step(
             group,
             RemovalMode.DELETE,
             through=leaving.through,
             gate=(partial(no_job_targets_another_node, jobs=ids, node=leaving.node),) if ids[1:] else (),
             # The drain's own migrations reverse these jobs, so the engine cannot compare them with the plan.
             targets=guests_of_jobs(ids),
+            # HA may have chosen an unexpected node, or an operator may have given a job another target.
+            only_to=leaving.node,
             atomic=False,
         )
-        yield step.wrap_done(partial(_passes_or_not_targeted, jobs=ids, node=leaving.node))
 
 
 def no_job_targets_another_node(facts: ClusterFacts, *, jobs: Sequence[str], node: str) -> Verdict:
@@ -101,15 +102,6 @@ def _passes_or_node_off(facts: ClusterFacts, *, checks: tuple[Check, ...], leavi
         partial(removal.has_no_guests, node=leaving.node, pve_name=leaving.pve_name),
     )
     return MET if first_unmet(off, facts).met else first_unmet(checks, facts)
-
-
-def _passes_or_not_targeted(
-    facts: ClusterFacts, *, checks: tuple[Check, ...], jobs: Sequence[str], node: str
-) -> Verdict:
-    """Check that *checks* pass, or that none of *jobs* targets *node*: HA may have chosen an unexpected node."""
-    view = quorate_view(facts)
-    targets_node = view is None or any(job.id in jobs and effective_target(view, job) == node for job in view.jobs)
-    return first_unmet(checks, facts) if targets_node else MET
 
 
 def end_maintenance_step(leaving: LeavingNode) -> ActionStep:

@@ -12,7 +12,8 @@ from enum import StrEnum
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.verdict import Check, Verdict
+from pvefleet.cluster.replicas.model import effective_target
+from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
@@ -219,11 +220,13 @@ def delete_step(
     step_id: str = "",
     gate: Sequence[Check] = (),
     targets: tuple[Target, ...] = (),
+    only_to: str = "",
     atomic: bool = True,
 ) -> ActionStep:
     """Return the step that marks all *jobs* for removal and then waits for them together.
 
-    *gate* adds checks, and *targets* replaces the jobs as the objects whose identity is checked.
+    *gate* adds checks, and *targets* replaces the jobs as the objects whose identity is checked. With *only_to*,
+    the step is complete as soon as none of the jobs replicates to that node.
     """
     act = []
     for job in jobs:
@@ -231,13 +234,16 @@ def delete_step(
         if job.disabled and mode is not RemovalMode.FORGET:
             act.append(_enable_marked_command(job.id, _MARKS[mode], through))
     ids = tuple(job.id for job in jobs)
-    gone = partial(replication_jobs.jobs_are_removed, jobs=ids)
+    gone: Check = partial(replication_jobs.jobs_are_removed, jobs=ids)
     done: tuple[Check, ...] = (gone,)
     if mode in _MARKS:
         done = (
             partial(replication_jobs.jobs_marked_for_removal, jobs=ids, how=_MARKS[mode]),
             *(partial(_is_enabled_or_removed, job=job.id) for job in jobs if job.disabled),
         )
+    if only_to:
+        done = (partial(_passes_or_not_targeted, checks=done, jobs=ids, node=only_to),)
+        gone = partial(_passes_or_not_targeted, checks=(gone,), jobs=ids, node=only_to)
     last_copy_gate = (partial(last_copy.data_survives_job_removal, jobs=ids),) if mode is RemovalMode.DELETE else ()
     return ActionStep(
         id=step_id or f"delete/{ids[0]}",
@@ -254,6 +260,15 @@ def delete_step(
         timeout=REMOVAL_TIMEOUT,
         atomic=atomic,
     )
+
+
+def _passes_or_not_targeted(
+    facts: ClusterFacts, *, checks: tuple[Check, ...], jobs: Sequence[str], node: str
+) -> Verdict:
+    """Check that *checks* pass, or that none of *jobs* targets *node*."""
+    view = replication_jobs.quorate_view(facts)
+    targets_node = view is None or any(job.id in jobs and effective_target(view, job) == node for job in view.jobs)
+    return first_unmet(checks, facts) if targets_node else MET
 
 
 def _enable_marked_command(job: str, mark: str, through: str) -> Command:
