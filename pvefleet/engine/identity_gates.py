@@ -9,7 +9,7 @@ from functools import partial
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.object_states import ObjectState, Observation, is_same, observe_objects, sections_to_add, state_of
-from pvefleet.engine.steps import ActionStep, Step
+from pvefleet.engine.steps import ActionStep, Step, commands_of
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 
@@ -47,7 +47,7 @@ class ExpectedObjects:
         if target.key in self.replaced or before is None or now is None:
             return self.replaced.get(target.key, "")
         if not now.identity:
-            return f"{target.label} no longer exists" if must_exist and before.identity else ""
+            return _why_missing(facts, step, target) if must_exist and before.identity else ""
         if not before.identity:
             return f"{target.label} has been created since the plan was made"
         if is_same(target, before, now):
@@ -57,6 +57,14 @@ class ExpectedObjects:
         return (
             f"{target.label} has been replaced by another {'snapshot' if target.snapshot else 'guest'} since the plan"
         )
+
+
+def _why_missing(facts: ClusterFacts, step: Step, target: Target) -> str:
+    """Return why *target* was not found. Some polls list only the guests of the nodes that respond."""
+    unreachable = [command.node for command in commands_of(step) if facts.responding_node(command.node) is None]
+    if unreachable:
+        return f"{target.label} was not found, and {unreachable[0]} is unreachable"
+    return f"{target.label} no longer exists"
 
 
 def checked_targets(step: Step) -> tuple[Target, ...]:
