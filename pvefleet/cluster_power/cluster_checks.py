@@ -40,6 +40,12 @@ def were_powered_off(facts: ClusterFacts, *, nodes: Collection[str], boots: Boot
     return MET
 
 
+def any_was_powered_off(facts: ClusterFacts, *, boots: BootIds) -> Verdict:
+    """Check that at least one node is off, or has been off since the shutdown began."""
+    has_begun = any(were_powered_off(facts, nodes=(name,), boots=boots).met for name in boots)
+    return MET if has_begun else unmet("no node has been powered off")
+
+
 def passes_or_powered_off(
     facts: ClusterFacts, *, checks: tuple[Check, ...], nodes: Collection[str], boots: BootIds
 ) -> Verdict:

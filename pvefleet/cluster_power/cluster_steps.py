@@ -143,6 +143,7 @@ def idle_step(boots: BootIds) -> VerificationStep:
         done=idle,
         timeout=_TIMEOUT,
         on_resume=OnResume.TRUST_JOURNAL,
+        supersedes_if=partial(cluster_checks.any_was_powered_off, boots=boots),
     )
 
 

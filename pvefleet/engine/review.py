@@ -217,8 +217,9 @@ class _Reviewer:
         unfinished = [(index, step) for index, step in enumerate(steps) if self._has_work(step)]
         positions = {step.id: index for index, step in enumerate(steps)}
         stop, why, repeated, doubtful = None, "", set[str](), list[ActionStep]()
+        to_check = self.history.ended - self._superseded_steps(lane)
         for index, step in enumerate(steps):
-            if step.id not in self.history.ended:
+            if step.id not in to_check:
                 continue
             if (verdict := first_unmet(step.done, self.evidence.facts)).met:
                 continue
@@ -239,6 +240,14 @@ class _Reviewer:
         if stop is None:
             self.history = replace(self.history, ended=self.history.ended - repeated)
         return stop, why, doubtful
+
+    def _superseded_steps(self, lane: Lane) -> set[str]:
+        """Return the IDs of the steps before the last finished verification that supersedes them."""
+        for index, step in reversed(list(enumerate(lane.steps))):
+            check = step.supersedes_if if isinstance(step, VerificationStep) else None
+            if check and step.id in self.history.ended and first_unmet((check,), self.evidence.facts).met:
+                return {earlier.id for earlier in lane.steps[:index]}
+        return set()
 
     def _may_be_at_work(self, step: ActionStep) -> bool:
         verdict = first_unmet(step.goal, self.evidence.facts)

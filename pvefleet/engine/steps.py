@@ -318,11 +318,14 @@ class VerificationStep(_StepWithGoal):
         closes_run: the step checks the outcome of the earlier steps of its lane, which are complete at this point. If
             it fails, the run is closed and releases its lease, even if more steps follow.
         note: returns a text for the journal and the operator, if the checks pass without a wait.
+        supersedes_if: if the step has finished and this check passes, a resume trusts the journal for the earlier
+            actions of the lane, because the following steps have begun to hide their effects.
     """
 
     on_resume: Literal[OnResume.REQUIRE, OnResume.TRUST_JOURNAL] = OnResume.REQUIRE
     closes_run: bool = False
     note: Callable[[ClusterFacts], str] | None = None
+    supersedes_if: Check | None = None
 
     def __post_init__(self) -> None:
         if self.on_resume not in (OnResume.REQUIRE, OnResume.TRUST_JOURNAL):

@@ -26,6 +26,8 @@ pytestmark = pytest.mark.slow
         ("guest.failback", Stop("enable/101-0", killed=True), actions.migrate_guests, Ending.RESUME),
         ("snapshot.rollback", Stop("rollback/100", killed=True), actions.recreate_snapshots, Ending.RESUME),
         ("snapshot.rollback", Stop("ha/ignore/vm:100", killed=False), actions.use_guests_for_an_hour, Ending.RESUME),
+        ("cluster.remove --drain", Stop("delete/105-0", killed=True), actions.retarget_jobs, Ending.RESUME),
+        ("cluster.shutdown", Stop("off/1", killed=False, command=1), actions.do_nothing, Ending.RESUME),
         (
             "node.reboot --update --if-needed",
             Stop("maintenance/pve02", killed=True),
@@ -44,3 +46,23 @@ def test_a_stopped_run_does_no_harm(
     outcome = cluster.play(ending)
 
     assert outcome.faults == [], outcome.transcript
+
+
+def test_an_undo_names_the_removed_node_to_which_a_guest_cannot_return(tmp_path: Path) -> None:
+    sweep = Sweep(SCENARIOS["cluster.remove --drain"], tmp_path)
+    cluster = sweep.changed(sweep.stopped(Stop("delnode/pve02", killed=True)), actions.do_nothing)
+
+    outcome = cluster.play(Ending.UNDO)
+
+    assert outcome.faults == [], outcome.transcript
+    assert "cannot migrate guest 105 to pve02: the node has been removed from the cluster" in outcome.transcript
+
+
+def test_an_abort_does_not_report_the_guests_of_a_powered_off_node_as_deleted(tmp_path: Path) -> None:
+    sweep = Sweep(SCENARIOS["cluster.shutdown"], tmp_path)
+    cluster = sweep.changed(sweep.stopped(Stop("off/1", killed=False, command=1)), actions.do_nothing)
+
+    outcome = cluster.play(Ending.CLEAN)
+
+    assert "guest 100 was not found, and pve02 is unreachable" in outcome.transcript
+    assert "no longer exists" not in outcome.transcript
