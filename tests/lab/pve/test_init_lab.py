@@ -73,11 +73,10 @@ class TestServices:
             "journalctl -q --no-pager -o cat -u nosuch --since @0",
         ],
     )
+    @pytest.mark.parametrize("init", ["emulated"], indirect=True)
     def test_shell_fast_path_of_systemd_commands_matches_the_python_implementation(
         self, shell: Shell, command: str
     ) -> None:
-        if shell.lab.spec.systemd:
-            pytest.skip("real systemd has no fast path")
         assert shell.run("pve01", command) == shell.run("pve01", f"/usr/lib/pvelab/{command}")
 
     def test_systemctl_status_reflects_stopping_and_starting_a_service(self, shell: Shell) -> None:
