@@ -171,6 +171,8 @@ def test_status_reports_a_frozen_corosync_process_within_the_time_limit(operator
         assert result.seconds < MAX_STATUS_SECONDS
     finally:
         lab.exec("pve02", ["pkill", "-CONT", "-x", "corosync"])
+        # The nodes still show all votes while they form a new ring, so the cleanup would not wait for them.
+        lab.settle()
 
 
 def test_status_warns_about_one_disconnected_corosync_link(operator: Operator, lab: Lab) -> None:
