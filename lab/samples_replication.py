@@ -20,8 +20,7 @@ timeout 60 sh -c 'until [ -s /etc/pve/nodes/{node}/ssh_known_hosts ]; do sleep 0
 }}"""
 # A file that one node writes to /etc/pve appears on the other nodes after a short delay.
 _WAIT_FOR_GUEST = "timeout 60 sh -c 'until ls /etc/pve/nodes/*/*/{guest}.conf >/dev/null 2>&1; do sleep 0.1; done'"
-# The scheduler may have run the job in the same second. This run then fails because the snapshot name exists, and the
-# job is reported as failed until a later run succeeds.
+# A run fails while another task holds the guest's lock.
 _RUN = """
 for try in $(seq 30); do
     output=$(pvesr run --id {job} 2>&1) && exit 0

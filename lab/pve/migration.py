@@ -209,14 +209,12 @@ class _Migration:
         return disks
 
     def _replicate(self) -> None:
-        """Run the replication job to the target, waiting if necessary: two runs cannot start in the same second."""
+        """Run the replication job to the target."""
         due = next(
             scheduled
             for scheduled in state.jobs()
             if scheduled.job.guest == self._vmid and scheduled.job.target == self._target
         )
-        while time.time() < int(due.entry["last_sync"]) + 1:
-            time.sleep(0.05)
         run.run_locked(Due(due.job, due.entry, 0, self._kind.name), int(time.time()), verbose=_log)
 
     def _copy(self, unreplicated: list[LocalVolume]) -> None:

@@ -11,7 +11,7 @@ from tests.advice.lab_backend import running_nodes
 from tests.system.conftest import SETTLE_SECONDS
 
 HOME, REPLICA, GUESTS = "pve03", "pve01", (102, 105)
-# A run fails if the scheduler has run the job in the same second.
+# A run fails while another task holds the guest's lock.
 REPLICATE = "for try in $(seq 30); do pvesr run --id $1-0 && exit; sleep 1; done; exit 1"
 _HOLD_SCHEDULER = "exec 9>/var/lock/pvesr.lck && flock 9 && { setsid sleep 60 >/dev/null 2>&1 </dev/null & }"
 

@@ -25,7 +25,7 @@ done
 """
 _WRITE = _EACH_DISK.replace("ACTION", 'echo "marker-$vmid-$key" >"$disk" || exit; echo "$vmid $key marker-$vmid-$key"')
 _READ = _EACH_DISK.replace("ACTION", 'echo "$vmid $key $(head -n 1 "$disk" 2>&1)"')
-# A run fails if the scheduler has run the job in the same second.
+# A run fails while another task holds the guest's lock.
 _REPLICATE = """
 for job in $(pvesr status | awk '$2 == "Yes" {print $1}'); do
   for try in $(seq 30); do pvesr run --id "$job" && continue 2; sleep 1; done

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.systemd, pytest.mark.timeout(900)]
 
 HOME, SURVIVORS = "pve03", ("pve01", "pve02")
 GUESTS = (Guest(104, HOME, replica="pve01", ha=True), Guest(105, HOME, replica="pve01", ha=True, container=True))
-# A run fails if the scheduler has run the job in the same second.
+# A run fails while another task holds the guest's lock.
 _REPLICATE = "for try in $(seq 30); do pvesr run --id $1 && exit; sleep 1; done; exit 1"
 _AWAIT_FAILED_RUNS = f"while pvesr status | grep -qE 'local/{HOME} .* (SYNCING|OK)$'; do sleep 2; done"
 

@@ -49,8 +49,7 @@ def prepare_pve02(site: RestoreLab) -> None:
     """Give pve02 a network configuration, and make its VM 101 a replicated guest that starts at boot."""
     write_interfaces(site, "pve02", INTERFACES)
     site.sh("pve02", "qm set 101 --onboot 1")
-    # pvesr refuses a second run that starts in the same second as the scheduler's.
-    site.sh("pve02", "pvesr run --id 101-0 || { sleep 1; pvesr run --id 101-0; }")
+    site.sh("pve02", "pvesr run --id 101-0")
 
 
 def reinstall_pve02(site: RestoreLab) -> None:

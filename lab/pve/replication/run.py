@@ -201,7 +201,9 @@ def run(due: Due, iteration: int, *, verbose: Callable[[str], None] | None = Non
 def run_locked(due: Due, iteration: int, *, verbose: Callable[[str], None] | None = None) -> None:
     """Run a job like :func:`run`, for a caller that already holds the guest's lock, such as a migration."""
     job = due.job
-    start = int(time.time())
+    # A real run lasts longer than a second, so the next run never starts in the same second.
+    while (start := int(time.time())) == int(due.entry["last_sync"]):
+        time.sleep(0.05)
     start_time = time.monotonic()
     pid = os.getpid()
     running = {"pid": pid, "ptime": tasks.start_ticks(pid), "storeid_list": _storages(due)}

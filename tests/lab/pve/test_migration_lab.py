@@ -13,7 +13,6 @@ from tests.support.scenarios.lab_pve_replication import (
     mask_variable_output,
     nodes_without_scheduler,
     read_job_state,
-    replicate_now,
 )
 
 __all__ = ["nodes_without_scheduler"]
@@ -39,7 +38,7 @@ def test_migrating_a_replicated_vm_copies_unreplicated_data_and_reverses_the_job
     nodes_without_scheduler.out(
         "pve01", "pvesr create-local-job 103-0 pve02 --rate 50 && pvesr create-local-job 103-1 pve03"
     )
-    replicate_now(nodes_without_scheduler, "pve01", "103-0")
+    nodes_without_scheduler.out("pve01", "pvesr run --id 103-0")
     nodes_without_scheduler.out("pve01", f"echo last > {disk}")
     genuine = Capture.read("qm/migrate-zfs-replicated")
 

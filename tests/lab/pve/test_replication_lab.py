@@ -16,7 +16,6 @@ from tests.support.scenarios.lab_pve_replication import (
     create_vm_on_zfs,
     nodes_without_scheduler,
     read_job_state,
-    replicate_now,
     snapshots,
 )
 
@@ -34,7 +33,7 @@ class TestReplication:
         disk = create_vm_on_zfs(nodes_without_scheduler, 103)
         nodes_without_scheduler.out("pve01", f"echo first > {disk} && qm snapshot 103 one")
         nodes_without_scheduler.out("pve01", "pvesr create-local-job 103-0 pve02")
-        replicate_now(nodes_without_scheduler, "pve01", "103-0")
+        nodes_without_scheduler.out("pve01", "pvesr run --id 103-0")
         nodes_without_scheduler.out("pve01", f"echo second > {disk} && pvesr run --id 103-0")
 
         assert nodes_without_scheduler.out("pve02", f"cat {disk}") == "second\n"
@@ -51,6 +50,14 @@ class TestReplication:
         log = nodes_without_scheduler.out("pve01", "cat /var/log/pve/replicate/103-0").splitlines()
         assert re.fullmatch(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d 103-0: start replication job", log[0])
         assert log[-1].endswith("end replication job")
+
+    def test_replication_run_succeeds_directly_after_the_previous_run(self, nodes_without_scheduler: Shell) -> None:
+        create_vm_on_zfs(nodes_without_scheduler, 103)
+        nodes_without_scheduler.out("pve01", "pvesr create-local-job 103-0 pve02")
+
+        runs = "for run in $(seq 6); do pvesr run --id 103-0 || exit; done"
+
+        assert nodes_without_scheduler.run("pve01", runs) == (0, "", "")
 
     def test_pvescheduler_runs_a_replication_job_that_is_due(self, nodes_without_scheduler: Shell) -> None:
         disk = create_vm_on_zfs(nodes_without_scheduler, 103)
@@ -82,7 +89,7 @@ class TestReplication:
     ) -> None:
         disk = create_vm_on_zfs(nodes_without_scheduler, 103)
         nodes_without_scheduler.out("pve01", "pvesr create-local-job 103-0 pve02")
-        replicate_now(nodes_without_scheduler, "pve01", "103-0")
+        nodes_without_scheduler.out("pve01", "pvesr run --id 103-0")
         nodes_without_scheduler.out("pve01", f"echo lost > {disk}")
         move = "mv -n /etc/pve/nodes/pve01/qemu-server/103.conf /etc/pve/nodes/pve02/qemu-server/103.conf"
         nodes_without_scheduler.out("pve02", f"pvesr disable 103-0 && {move}")
@@ -102,7 +109,7 @@ class TestReplication:
     ) -> None:
         disk = create_vm_on_zfs(nodes_without_scheduler, 103)
         nodes_without_scheduler.out("pve01", f"echo before > {disk}; pvesr create-local-job 103-0 pve02")
-        replicate_now(nodes_without_scheduler, "pve01", "103-0")
+        nodes_without_scheduler.out("pve01", "pvesr run --id 103-0")
         before = snapshots(nodes_without_scheduler, "pve02", 103)
         nodes_without_scheduler.out("pve01", SET_TIME_SCALE.format(TIME_SCALE))
         nodes_without_scheduler.out("pve01", f"echo after > {disk}; echo '{{\"zfs-send\": 5}}' > {DURATIONS}")
@@ -148,7 +155,7 @@ class TestReplication:
     ) -> None:
         create_vm_on_zfs(nodes_without_scheduler, 103)
         nodes_without_scheduler.out("pve01", "pvesr create-local-job 103-0 pve02")
-        replicate_now(nodes_without_scheduler, "pve01", "103-0")
+        nodes_without_scheduler.out("pve01", "pvesr run --id 103-0")
         assert nodes_without_scheduler.run("pve01", "pvesr delete 103-0 --keep 1 --force 1")[0] == 2
         assert "background task" in nodes_without_scheduler.run("pve01", "pvesr delete 103-0")[2]
         assert "remove_job full" in nodes_without_scheduler.out("pve01", "cat /etc/pve/replication.cfg")
@@ -189,7 +196,7 @@ class TestSnapshots:
         disk = create_vm_on_zfs(nodes_without_scheduler, 100)
         nodes_without_scheduler.out("pve01", f"echo good > {disk} && qm start 100 && qm snapshot 100 safe")
         nodes_without_scheduler.out("pve01", "pvesr create-local-job 100-0 pve02")
-        replicate_now(nodes_without_scheduler, "pve01", "100-0")
+        nodes_without_scheduler.out("pve01", "pvesr run --id 100-0")
         nodes_without_scheduler.out("pve01", f"echo bad > {disk}")
 
         code, out, err = nodes_without_scheduler.run("pve01", "qm rollback 100 safe")

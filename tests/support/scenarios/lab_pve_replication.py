@@ -74,11 +74,3 @@ def read_job_state(shell: Shell, node: str, vmid: int, target: str) -> dict[str,
 def snapshots(shell: Shell, node: str, vmid: int) -> list[str]:
     lines = shell.out(node, f"zfs list -H -o name -t snapshot rpool/data/vm-{vmid}-disk-0").split()
     return [line.partition("@")[2] for line in lines]
-
-
-def replicate_now(shell: Shell, node: str, job: str) -> None:
-    """Run a job, and wait for the next second. A run that starts in the same second as the previous run is refused."""
-    shell.out(node, f"pvesr run --id {job}")
-    entries = json.loads(shell.out(node, f"cat {STATE}"))[job.partition("-")[0]]
-    last = max(int(state["last_sync"]) for state in entries.values())
-    shell.until(node, f"[ $(date +%s) -gt {last} ]")
