@@ -14,7 +14,7 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Shell
-from tests.support.labs import shared_lab
+from tests.support.labs import mark_lab_for_replacement, shared_lab
 from tests.system.conftest import FIRST_BLOCK, ROOT, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
@@ -40,7 +40,7 @@ END
 PROGRAM = "pgrep -f '[p]ython3 -I -S -'"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """Three standalone nodes."""
 
@@ -48,6 +48,16 @@ def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
         return Lab.up(tmp_path_factory.mktemp("blank"), nodes=3, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
     return shared_lab("preflight", start)
+
+
+@pytest.fixture
+def one_member(blank: Lab) -> Lab:
+    """A cluster that consists of pve01, and two standalone nodes. The lab is replaced after the test."""
+    mark_lab_for_replacement()
+    shell = Shell(blank)
+    shell.out("pve01", "pvecm create lab --link0 10.77.0.1 --link1 10.78.0.1")
+    shell.until("pve01", "corosync-quorumtool -s && touch /etc/pve/nodes/pve01/lab-probe")
+    return blank
 
 
 def preflight_findings(operator: Operator, *argv: str) -> set[tuple[str, str]]:
@@ -127,11 +137,8 @@ def test_preflight_and_acceptance_suite_allow_guests_on_the_node_that_creates_th
     assert outcomes == {"pve02": "skipped", "pve01": "passed"}
 
 
-def test_preflight_and_acceptance_suite_probe_a_member_whose_corosync_port_is_in_use(blank: Lab) -> None:
-    shell = Shell(blank)
-    shell.out("pve01", "pvecm create lab --link0 10.77.0.1 --link1 10.78.0.1")
-    shell.until("pve01", "corosync-quorumtool -s && touch /etc/pve/nodes/pve01/lab-probe")
-    result = Operator(blank.hosts_toml).fab(
+def test_preflight_and_acceptance_suite_probe_a_member_whose_corosync_port_is_in_use(one_member: Lab) -> None:
+    result = Operator(one_member.hosts_toml).fab(
         "-H", "pve02", "cluster.preflight", "--to", "lab", "--with-testinfra", "--json"
     )
 
@@ -148,23 +155,19 @@ def test_preflight_and_acceptance_suite_probe_a_member_whose_corosync_port_is_in
     assert outcomes["pve02", "corosync packets arrive on every link"] == "passed"
 
 
-def test_acceptance_suite_names_the_link_and_port_that_a_firewall_blocks(blank: Lab) -> None:
-    """This test depends on the previous one, which made pve01 a cluster member."""
-    shell = Shell(blank)
+def test_acceptance_suite_names_the_link_and_port_that_a_firewall_blocks(one_member: Lab) -> None:
+    shell = Shell(one_member)
     shell.out("pve02", FIREWALL)
     argv = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/acceptance", "-k", "arrive"]
-    try:
-        result = subprocess.run(
-            [*argv, "--hosts=fabric://pve01,fabric://pve02"],
-            cwd=ROOT,
-            env=os.environ | {"PVEFLEET_HOSTS": str(blank.hosts_toml)},
-            capture_output=True,
-            text=True,
-            timeout=120,
-            check=False,
-        )
-    finally:
-        shell.out("pve02", "nft delete table inet closed")
+    result = subprocess.run(
+        [*argv, "--hosts=fabric://pve01,fabric://pve02"],
+        cwd=ROOT,
+        env=os.environ | {"PVEFLEET_HOSTS": str(one_member.hosts_toml)},
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
 
     assert "link 1, UDP port 5406" in result.stdout
     assert "1 failed, 1 skipped" in result.stdout

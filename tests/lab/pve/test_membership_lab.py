@@ -18,7 +18,7 @@ from lab.launch import free_block
 from tests.lab.pve.captures import Capture, Shell, mask_cluster_details, with_lab_node_names
 from tests.support.labs import shared_lab
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.chained]
 
 FIRST_BLOCK = 127
 LOCK = "/etc/pve/priv/lock/file-corosync_conf"
