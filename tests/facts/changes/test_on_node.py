@@ -163,7 +163,11 @@ def test_unhealthy_run_keeps_the_last_healthy_time_and_does_not_write_unchanged_
     assert (node.state(400).healthy_at, node.path(RECORD).stat().st_ino) == (healthy_at, inode)
 
 
-@pytest.mark.parametrize("damaged", [b"", b"text", gzip.compress(b"\xff"), gzip.compress(b"[]")])
+@pytest.mark.parametrize(
+    "damaged",
+    [b"", b"text", gzip.compress(b"\xff"), gzip.compress(b"[]")],
+    ids=["empty", "not gzip", "not text", "not an object"],
+)
 def test_damaged_record_is_reported_until_the_agent_replaces_it(node, damaged):
     node.record()
     node.path(RECORD).write_bytes(damaged)
