@@ -12,13 +12,15 @@ from pathlib import Path
 
 from lab import mounts
 from lab.errors import LabError
+from lab.pve.layout import OWN_KERNEL
 
 _DIRECTORY = "etc/pvelab/load"
 _MAX_DELAY = 3600.0
 _RUNNABLE_PER_CPU = 18
 _RUNNABLE_PER_CPU_WHEN_BUSY = 3
-"""A node with Ceph or real ZFS reports that it is busy, because each `ceph` or `zfs` call takes much processor time."""
-_BUSY_WITH = ("usr/bin/ceph-mon", "usr/sbin/storage-vm")
+"""A node with Ceph, real ZFS or its own kernel reports that it is busy, because its commands are much slower."""
+_OWN_KERNEL = OWN_KERNEL.relative_to("/")
+_BUSY_WITH = ("usr/bin/ceph-mon", "usr/sbin/storage-vm", _OWN_KERNEL)
 _DELAYED = {
     "corosync-quorumtool": "*",
     "corosync-cfgtool": "*",
@@ -73,7 +75,8 @@ def set_delay(root: Path, seconds: float) -> None:
 
 def _write_load(root: Path, *, overloaded: bool) -> None:
     usual = _RUNNABLE_PER_CPU_WHEN_BUSY if any((root / program).exists() for program in _BUSY_WITH) else 0
-    runnable = (_RUNNABLE_PER_CPU if overloaded else usual) * (os.cpu_count() or 1)
+    cpus = 1 if (root / _OWN_KERNEL).exists() else os.cpu_count() or 1
+    runnable = (_RUNNABLE_PER_CPU if overloaded else usual) * cpus
     directory = root / _DIRECTORY
     (directory / "pressure").mkdir(parents=True, exist_ok=True)
     _overwrite(directory / "loadavg", f"{runnable:.2f} " * 3 + f"{runnable + 1}/{runnable + 100} 1000\n")

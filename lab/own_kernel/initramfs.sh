@@ -26,6 +26,10 @@ lvchange --activate y pve/root
 udevadm control --exit
 
 mount /dev/pve/root /mnt
+# Each system call is slow in this kernel, so the node reports that it is busy. See lab/load.py.
+for file in loadavg pressure/cpu; do
+  [ ! -e "/proc/$file" ] || mount --bind "/mnt/etc/pvelab/load/$file" "/proc/$file"
+done
 for directory in dev proc sys run; do
   mount --move "/$directory" "/mnt/$directory"
 done
