@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.program import PROGRAM
-from tests.advice.follower import DeadEnd
+from tests.advice.follower import DeadEnd, Loop
 from tests.ageing import oracle
 from tests.ageing.history import STANDBY, Action, Change, Guest, History, Kind
 from tests.ageing.site import OFFSITE, Site
@@ -57,7 +57,7 @@ class Play:
         late = [history.node] if history.is_late else []
         self._restore_nodes([node for node in history.nodes if node not in late], backup, *map(_OFF.format, late))
         if late:
-            self._follow_status()
+            self._follow_status_without(*late)
             self._restore_nodes(late, backup)
         self._finish()
 
@@ -85,7 +85,7 @@ class Play:
         late = self._shut_down_and_power_on("")
         self._type("cluster.start --wait 1 --yes", risks=["SIT-W-0001"] if late else [])
         if late:
-            self._follow_status()
+            self._follow_status_without(*late)
             self._power_on(*late)
         self._finish()
 
@@ -265,6 +265,15 @@ class Play:
         for cluster in self.clusters:
             status = " ".join(filter(None, (PROGRAM, cluster, "cluster.status")))
             self.operator.follow(status=status)
+
+    def _follow_status_without(self, node: str) -> None:
+        """Follow the status until it is OK, or until a refusal advises repairing *node*, which the caller does next."""
+        try:
+            self._follow_status()
+        except Loop:
+            last_line = self.operator.transcript.screens[-1].lines[-1]
+            if not re.search(rf"hint: no replica and no backup of .* repair {node}\b", last_line):
+                raise
 
     def screen(self, command: str) -> tuple[int, list[str]]:
         self.log.append(f"$ {command}")
