@@ -47,5 +47,8 @@ PINNED = {
     "guest moved before the automatic start": History(
         Kind.AUTO_START, (_WITHOUT_ONBOOT,), after=(Change(Action.MIGRATE, 200, "pve02"),), is_late=True
     ),
+    "late node with only HA resources after a shutdown": History(
+        Kind.SHUTDOWN, (Guest(200, "pve01", onboot=False, replica="pve03", is_ha=True),), node="pve01", is_late=True
+    ),
     "old site that was shut down before the takeover": History(Kind.TAKEOVER, (_WITHOUT_ONBOOT,), is_orderly=True),
 }

@@ -128,3 +128,22 @@ def test_guest_list_leaves_a_node_with_only_ha_resources_to_ha(tmp_path: Path) -
 
     assert "ha.status" in tasks
     assert "guest.failover" not in tasks
+
+
+@pytest.mark.parametrize("mode", ["ignore", "freeze"])
+def test_the_status_advises_a_failover_of_ha_resources_while_ha_is_disarmed(mode: str, tmp_path: Path) -> None:
+    world = awaiting_recovery()
+    world.ha.manager["disarm"] = {"state": "disarmed", "mode": mode}
+
+    assert node_down("cluster.status", world, tmp_path).advice[0].task == "guest.failover"
+
+
+@pytest.mark.parametrize(("state", "wanted"), [("stopped", "disabled"), ("freeze", "started")])
+def test_the_status_advises_a_failover_of_a_disabled_or_frozen_resource(
+    state: str, wanted: str, tmp_path: Path
+) -> None:
+    world = recovered(job_disabled=False, keeps_guests=False)
+    world.vm(140, "pve02", "memory: 128\n")
+    world.add("vm:140", "pve02", state=state, wanted=wanted, running=False)
+
+    assert node_down("cluster.status", world, tmp_path).advice[0].task == "guest.failover"

@@ -225,14 +225,16 @@ def _is_recovery_under_way(facts: ClusterFacts, node: str) -> bool:
 def _recovered_by_ha(facts: ClusterFacts) -> set[int] | None:
     """Return the guests that HA recovers when their node fails, or None if the HA resources were not read.
 
-    HA leaves a resource in error state where it is.
+    HA recovers nothing while it is disarmed. It leaves a resource that is disabled, frozen or in error where it is.
     """
     ha = build_ha_model(facts)
-    in_error = {sid for sid, service in ha.services.items() if service.state == "error"}
+    stuck = {sid for sid, service in ha.services.items() if service.state in ("error", "freeze")}
     if not ha.resources.is_read:
         return None
-    resources = ha.resources.value.values()
-    return {resource.vmid for resource in resources if resource.state != "ignored" and resource.sid not in in_error}
+    if ha.manager and ha.manager.disarm and ha.manager.disarm.state == "disarmed":
+        return set()
+    managed = [resource for resource in ha.resources.value.values() if resource.state not in ("ignored", "disabled")]
+    return {resource.vmid for resource in managed if resource.sid not in stuck}
 
 
 def _is_quorum_forced(facts: ClusterFacts, membership: Membership) -> bool:
