@@ -16,6 +16,7 @@ from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.views.headline import next_step
 from tests.support.failover_world import make_failover_world
 from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.in_memory.world import World
@@ -147,3 +148,51 @@ def test_the_status_advises_a_failover_of_a_disabled_or_frozen_resource(
     world.add("vm:140", "pve02", state=state, wanted=wanted, running=False)
 
     assert node_down("cluster.status", world, tmp_path).advice[0].task == "guest.failover"
+
+
+def left_to_ha(*, state: str = "started", seconds: int = 600) -> World:
+    """Return a cluster in which pve02 died *seconds* ago, and its only guest is an HA resource in *state*."""
+    world = make_failover_world()
+    world["pve02"].vms.clear()
+    world["pve02"].containers.clear()
+    world.vm(300, "pve02", "memory: 128\nscsi0: local-zfs:vm-300-disk-0,size=4G\n")
+    world.job("300-0", "pve03", on="pve02")
+    world.replicated(300, 0, 700, "pve02", "pve03")
+    world.add("vm:300", "pve02", state=state)
+    world.die("pve02", seconds=seconds)
+    return world
+
+
+def last_command(task: str, world: World, state: Path) -> str:
+    return next_step(run_report(task, world, state).findings)[-1].command
+
+
+@pytest.mark.parametrize("task", ["cluster.status", "ha.status"])
+@pytest.mark.parametrize(("state", "command"), [("recovery", "ha.recover 300"), ("fence", "node.evidence pve02")])
+def test_a_report_ends_with_the_fix_of_a_stuck_recovery(task: str, state: str, command: str, tmp_path: Path) -> None:
+    assert last_command(task, left_to_ha(state=state), tmp_path) == f"{PROGRAM} {command}"
+
+
+@pytest.mark.parametrize("task", ["cluster.status", "ha.status"])
+def test_a_report_ends_with_starting_the_crm_if_no_crm_can_recover_the_guests(task: str, tmp_path: Path) -> None:
+    world = left_to_ha()
+    world.stop_crms(seconds=900)
+
+    assert last_command(task, world, tmp_path) == "systemctl start pve-ha-crm"
+
+
+@pytest.mark.parametrize(("seconds", "command"), [(60, "cluster.status --watch"), (900, "cluster.logs")])
+def test_the_status_waits_for_a_new_crm_master_only_for_a_limited_time(
+    seconds: int, command: str, tmp_path: Path
+) -> None:
+    world = left_to_ha(seconds=seconds)
+    world.ha.manager["master_node"], world.ha.manager_age = "pve02", seconds
+
+    assert last_command("cluster.status", world, tmp_path).startswith(f"{PROGRAM} {command}")
+
+
+def test_a_stuck_recovery_does_not_delay_the_failover_of_a_non_ha_guest(tmp_path: Path) -> None:
+    world = left_to_ha(state="recovery")
+    world.vm(140, "pve02", "memory: 128\n")
+
+    assert last_command("cluster.status", world, tmp_path).startswith(f"{PROGRAM} guest.failover")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.findings import guests, ha, held_guests, links, quorum, replication
+from pvefleet.findings import guests, ha, held_guests, links, node, quorum, replication
 from pvefleet.findings.catalogue import kind_by_code
 
 _SYMPTOMS = frozenset(
@@ -19,20 +19,31 @@ _SYMPTOMS = frozenset(
 )
 """The generic fix of these kinds repairs no fault. It reads a log, waits, retries, or ends an intended state."""
 
+_CRITICAL_HA_PREFIX = "HAV-E-"
+
 
 def is_symptom(finding: Finding) -> bool:
     """Check that *finding* names no cause. A check that knows the cause replaces the generic fix of the kind."""
     return finding.code in _SYMPTOMS and kind_by_code(finding.code).has_generic_fix(finding)
 
 
+def _refers_to_ha_status(finding: Finding) -> bool:
+    """Check that *finding* is about a dead node and only advises reading the HA findings first."""
+    first_task = next((step.task for step in finding.advice if step.command), "")
+    return finding.code == node.NODE_DOWN and first_task == "ha.status"
+
+
 def causes_first(findings: Sequence[Finding]) -> list[Finding]:
     """Return *findings* in the order in which their fixes are advised. Notes ask for no action, so they come last.
 
     A symptom gives way to a finding with a cause that has the same severity or the same subject.
+    A dead node that is left to HA gives way to a critical HA finding, which says why its guests are still down.
     The steps that are done are left out.
     """
     problems = [finding for finding in findings if finding.severity is not Severity.INFO]
-    causes = [finding for finding in problems if not is_symptom(finding)]
+    is_ha_stuck = any(finding.code.startswith(_CRITICAL_HA_PREFIX) for finding in problems)
+    left_to_ha = [finding for finding in problems if is_ha_stuck and _refers_to_ha_status(finding)]
+    causes = [finding for finding in problems if not is_symptom(finding) and finding not in left_to_ha]
     severities, subjects = {cause.severity for cause in causes}, {cause.subject for cause in causes}
     # A held guest may wait for a decision, which must not keep another guest off.
     has_start = any(finding.code == held_guests.START_OWED for finding in problems)
@@ -40,6 +51,8 @@ def causes_first(findings: Sequence[Finding]) -> list[Finding]:
 
     def position(finding: Finding) -> int:
         if finding.severity is Severity.INFO:
+            return 3
+        if finding in left_to_ha:
             return 2
         if finding.advice in of_holds:
             return 1
