@@ -21,7 +21,6 @@ PROJECT_PACKAGES = ("fabfile", "parsers", "pvefleet", "lab", "tasks")
 LIBRARIES = {
     "benchmarks": ("tasks",),
     "docs": ("tasks",),
-    "cryptography": ("pvefleet.recovery.backup.encryption",),
     "fabric": ("pvefleet.fleet.ssh", "pvefleet.app.ssh_program", "pvefleet.app.mounted_executor"),
     "invoke": (
         "pvefleet.fleet.ssh",
@@ -51,7 +50,6 @@ VIEW = "view"
 """The ending of the names of feature modules that may import rich."""
 
 DEFERRED_IMPORTS = {
-    "cryptography": PROJECT_PACKAGES,
     "jc": PROJECT_PACKAGES,
     "benchmarks": ("tasks",),
     "docs": ("tasks",),

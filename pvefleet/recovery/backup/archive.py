@@ -178,8 +178,6 @@ def peer_members(archive: bytes, node: str) -> Members:
 
 def with_peers(archive: bytes, peers: Sequence[Members]) -> bytes:
     """Return the verified *archive* with the members of other nodes appended."""
-    if not peers:
-        return archive
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w", format=tarfile.GNU_FORMAT) as target:
         for members in (_members(archive), *peers):

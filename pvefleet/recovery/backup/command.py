@@ -24,7 +24,7 @@ from pvefleet.fleet.paths import project_root
 from pvefleet.recovery.backup import store_command
 from pvefleet.recovery.backup.archive import DamagedBackup, peer_members, read_archive, with_peers
 from pvefleet.recovery.backup.contents import PEERS, PVE, SECRET_FILES, Backup, describe_secrets, secret_settings
-from pvefleet.recovery.backup.encryption import DECRYPT
+from pvefleet.recovery.backup.encryption import DECRYPT, require_openssl
 from pvefleet.recovery.backup.open_command import are_same_cluster, passphrase_source
 from pvefleet.recovery.backup.report import BackupReport, BackupRow
 from pvefleet.recovery.backup.retention import Download
@@ -61,6 +61,8 @@ def backup(fleet: Fleet, *, to: str, with_secrets: bool, passphrase_file: str = 
         raise UsageError(
             f"cannot store the backup in {destination}: it is inside the pvefleet source directory", hint=hint
         )
+    if with_secrets:
+        require_openssl()
     ask = passphrase_source(interactive=fleet.environment.interactive, file=passphrase_file, repeat=True)
     passphrase = ask() if with_secrets else b""
     name = new_run_id(fleet)

@@ -65,37 +65,51 @@ def open_backup(location: str, passphrase: Passphrase, *, node: str = "") -> Bac
     """Open, decrypt and verify the backup at *location*. Raise UsageError if it cannot be used.
 
     From the directory of a run, the result has the newest intact /etc/pve of the cluster that *node* belongs to.
+    The operator is told if the backup is not authenticated, because it may have replaced one that was.
     """
+    from pvefleet.views.present import present_note
+
     path = expand_path(location)
+    backup, is_authenticated = read_backup(path, passphrase, node)
+    if not is_authenticated:
+        present_note(
+            f"{path} is not authenticated, because it is unencrypted or from pvefleet 0.6.0 or earlier. "
+            "A deliberate change to it cannot be detected."
+        )
+    return backup
+
+
+def read_backup(path: Path, passphrase: Passphrase, node: str = "") -> tuple[Backup, bool]:
+    """Return the backup as :func:`open_backup` does, and whether it is authenticated."""
     try:
         if not path.is_dir():
             return _open_file(path, passphrase)
         if (path / MANIFEST).exists():
-            return verify(_read_directory(path), str(path))
+            return verify(_read_directory(path), str(path)), False
         return _open_run(path, passphrase, node)
     except OSError as error:
         raise UsageError(f"cannot read the backup {error.filename or path}: {error.strerror}") from error
 
 
-def _open_file(path: Path, passphrase: Passphrase) -> Backup:
+def _open_file(path: Path, passphrase: Passphrase) -> tuple[Backup, bool]:
     limits.require_at_most(limits.size_of(path), limits.MAX_UNPACKED, path)
     data = limits.read_stream(path)
     if len(data) < MIN_ENCRYPTED_BYTES and (SALTED.startswith(data[:8]) or GZIP_MAGIC.startswith(data[:3])):
         raise DamagedBackup(str(path), "the file is truncated" if data else "the file is empty")
+    is_authenticated = False
     if data.startswith(SALTED):
-        data = decrypt(data, passphrase())
-        if not data.startswith(GZIP_MAGIC):
-            hint = "use the passphrase that was given to cluster.backup"
-            raise UsageError(f"cannot decrypt {path}: wrong passphrase", hint=hint)
+        data, is_authenticated = decrypt(data, passphrase(), str(path))
+    elif path.suffix == ".enc" and data.startswith(GZIP_MAGIC):
+        raise DamagedBackup(str(path), "the file is not encrypted, although its name ends in .enc")
     if not data.startswith(GZIP_MAGIC):
         hint = _RECORDING_HINT if data.startswith(b"PK") else "expected NODE.tar.gz.enc or NODE.tar.gz"
         if data[_TAR_MAGIC_OFFSET:].startswith(b"ustar"):
             raise UsageError(f"{path} is not compressed", hint=f"compress it first: gzip -k {shlex.quote(str(path))}")
         raise UsageError(f"{path} is not a backup from cluster.backup", hint=hint)
-    return read_archive(data, str(path))
+    return read_archive(data, str(path)), is_authenticated
 
 
-def _open_run(directory: Path, passphrase: Passphrase, node: str) -> Backup:
+def _open_run(directory: Path, passphrase: Passphrase, node: str) -> tuple[Backup, bool]:
     files = sorted((*directory.glob("[!.]*.tar.gz"), *directory.glob("[!.]*.tar.gz.enc")))
     if not files:
         runs = sorted(path for path in directory.glob("[0-9]*-*") if path.is_dir())
@@ -104,27 +118,32 @@ def _open_run(directory: Path, passphrase: Passphrase, node: str) -> Backup:
         raise UsageError(
             f"{directory} is not a backup from cluster.backup", hint=_RECORDING_HINT if is_recording else hint
         )
-    backups = _open_files(files, passphrase, node)
+    backups, is_authenticated = _open_files(files, passphrase, node)
     if len({backup.name for backup in backups}) > 1:
         raise UsageError(f"{directory} contains the files of several backups", hint="name one file in it")
     anchor = max(backups, key=lambda backup: (backup.node == node, node in backup.hosts, len(backup.hosts)))
     members = [backup for backup in backups if backup is anchor or are_same_cluster(backup, anchor)]
     newest = max(members, key=lambda backup: (not backup.problems, backup.database_version, bool(backup.database)))
     hosts = {name: host for backup in (*members, newest) for name, host in backup.hosts.items()}
-    return replace(newest, hosts=hosts)
+    return replace(newest, hosts=hosts), is_authenticated
 
 
-def _open_files(files: Sequence[Path], passphrase: Passphrase, node: str) -> list[Backup]:
+def _open_files(files: Sequence[Path], passphrase: Passphrase, node: str) -> tuple[list[Backup], bool]:
     """Open every file. A damaged file may have the newest /etc/pve, so only the operator can choose to do without."""
     intact: dict[Path, Backup] = {}
-    errors = []
+    authenticated, errors = [], []
     for file in files:
         try:
-            intact[file] = _open_file(file, passphrase)
+            intact[file], is_authenticated = _open_file(file, passphrase)
         except DamagedBackup as error:
             errors.append(error)
+        else:
+            authenticated += [file] if is_authenticated else []
+    for file in sorted(intact.keys() - authenticated) if authenticated else ():
+        errors.append(DamagedBackup(str(file), "it is not authenticated, unlike other files in its directory"))
+        del intact[file]
     if not errors:
-        return list(intact.values())
+        return list(intact.values()), bool(authenticated)
     if usable := [file for file, backup in intact.items() if not node or node in backup.hosts]:
         newest = max(usable, key=lambda file: intact[file].database_version)
         errors[0].advice = hint_steps(f"name an intact file of the same backup instead of its directory: {newest}")

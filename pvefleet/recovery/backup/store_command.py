@@ -12,7 +12,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.node_runtime.durable_files import replace_file, sync_path
 from pvefleet.recovery.backup.contents import Backup
 from pvefleet.recovery.backup.encryption import encrypt
-from pvefleet.recovery.backup.open_command import open_backup
+from pvefleet.recovery.backup.open_command import read_backup
 from pvefleet.recovery.backup.retention import INDEX, Download, expired_downloads, read_index
 
 _NETWORK_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "fuse.sshfs", "fuse.rclone")
@@ -44,7 +44,7 @@ def store(file: Path, archive: bytes, passphrase: bytes) -> tuple[Backup, str]:
     data = encrypt(archive, passphrase) if passphrase else archive
     _write(file, data)
     try:
-        return open_backup(str(file), lambda: passphrase), hashlib.sha256(data).hexdigest()
+        return read_backup(file, lambda: passphrase)[0], hashlib.sha256(data).hexdigest()
     except UsageError as error:
         file.unlink(missing_ok=True)
         raise UsageError(f"the written file failed verification and was deleted: {error.message}") from error

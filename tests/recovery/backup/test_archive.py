@@ -155,12 +155,7 @@ def test_offline_reports_can_load_a_backup_that_includes_peers(plain: BackupRepo
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("has_library", [True, False])
-def test_wrong_passphrase_and_truncated_backup_give_different_errors(
-    encrypted: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_library: bool
-) -> None:
-    if not has_library:
-        monkeypatch.setattr(encryption, "find_spec", lambda _name: None)
+def test_wrong_passphrase_and_truncated_backup_give_different_errors(encrypted: Path, tmp_path: Path) -> None:
     (tmp_path / "cut").write_bytes(encrypted.read_bytes()[:-101])
 
     with pytest.raises(UsageError, match="wrong passphrase"):
