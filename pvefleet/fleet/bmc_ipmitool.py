@@ -110,9 +110,7 @@ class IpmitoolBmc:
         if self._secret is None:
             self._secret = self._password()
         environment = {"PATH": self._path, "LC_ALL": "C.UTF-8", "TZ": "UTC", "HOME": "/", "IPMI_PASSWORD": self._secret}
-        result = LocalNode("this workstation", environment, log_arguments=True).run(
-            argv, timeout=self._seconds * factor
-        )
+        result = LocalNode("this workstation", environment).run(argv, timeout=self._seconds * factor)
         if result.exit == 0:
             return result
         if result.exit == _NOT_FOUND:

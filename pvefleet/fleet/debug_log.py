@@ -1,17 +1,17 @@
 """Debug records for connections, commands and BMC requests, on the logger ``pvefleet``.
 
-Each record is one line: ``NODE: ACTION -> RESULT (SECONDS s)``. Standard input, output and environment variables are
-never logged, because secrets travel in them. :mod:`pvefleet.views.debug_output` prints the records for ``--debug``.
+Each record is one line: ``NODE: ACTION -> RESULT (SECONDS s)``. Of a command, only the program's name is logged:
+arguments, standard input, output and environment variables can all contain secrets.
+:mod:`pvefleet.views.debug_output` prints the records for ``--debug``.
 """
 
 from __future__ import annotations
 
 import inspect
 import logging
-import re
-import shlex
 import time
 from collections.abc import Callable, Sequence
+from pathlib import PurePosixPath
 from typing import TypeVar
 
 from pvefleet.core.errors import PvefleetError
@@ -20,14 +20,6 @@ from pvefleet.core.node import CommandResult
 T = TypeVar("T")
 
 _LOGGER = logging.getLogger("pvefleet")
-_MAX_ARGUMENT_LENGTH = 60
-_MAX_COMMAND_LENGTH = 200
-_SECRET_OPTION = re.compile(
-    r"(?:pass(?:word|wd|phrase)?|secret|token|api[_-]?key|authorization)\w*[=:]"
-    r"|(?<![\w-])-[\w-]*?(?:pass|secret|token|key)[\w-]*[ =]",
-    re.IGNORECASE,
-)
-"""Matches ``password=`` and ``--password``, among others. Only commands that an operator supplies contain these."""
 _PLUMBING = ("pvefleet.fleet.", "pvefleet.core.")
 """Modules that only pass a command on, and so do not identify it."""
 
@@ -53,21 +45,11 @@ def call_logged(node: str, action: str, call: Callable[[], T], describe: Callabl
 
 
 def run_logged(node: str, argv: Sequence[str], run: Callable[[], CommandResult]) -> CommandResult:
-    """Return ``run()``, which runs *argv* on *node*, and log the command with its exit status or error.
-
-    The record names the calling function, because nothing else identifies a script that is sent on standard input.
-    """
+    """Return ``run()``, which runs *argv* on *node*, and log the program, its caller, and the exit status or error."""
     if not _LOGGER.isEnabledFor(logging.DEBUG):
         return run()
-    return call_logged(node, f"run {_summarize(argv)}{_caller()}", run, lambda result: f"exit {result.exit}")
-
-
-def _summarize(argv: Sequence[str]) -> str:
-    """Return *argv* as one short line that ends before the value of any option that looks like a secret."""
-    line = shlex.join(_shorten(_one_line(argument), _MAX_ARGUMENT_LENGTH) for argument in argv)
-    if secret := _SECRET_OPTION.search(line):
-        line = f"{line[: secret.end()]}***"
-    return _shorten(line, _MAX_COMMAND_LENGTH)
+    action = f"run {PurePosixPath(argv[0]).name}{_caller()}"
+    return call_logged(node, action, run, lambda result: f"exit {result.exit}")
 
 
 def _caller() -> str:
@@ -82,7 +64,3 @@ def _caller() -> str:
 
 def _one_line(text: str) -> str:
     return "".join(character if character.isprintable() else "?" for character in " ".join(text.split()))
-
-
-def _shorten(text: str, length: int) -> str:
-    return text if len(text) <= length else f"{text[: length - 3]}..."

@@ -19,15 +19,12 @@ class LocalNode:
 
     Args:
         environment: replaces the login environment, for tests and for programs that handle secrets.
-        log_arguments: log a command's arguments even with *environment*. By default only the program name is logged
-            in that case, because the arguments of an operator's password command may contain the password.
     """
 
-    def __init__(self, name: str, environment: dict[str, str] | None = None, *, log_arguments: bool = False) -> None:
+    def __init__(self, name: str, environment: dict[str, str] | None = None) -> None:
         self.name = name
         self.via = VIA_LOCAL
         self._environment = login_environment() if environment is None else environment
-        self._log_arguments = log_arguments or environment is None
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
         """Run *argv* locally; see :meth:`pvefleet.core.node.Node.run`.
@@ -36,8 +33,7 @@ class LocalNode:
         timeout, the process group gets SIGTERM, and SIGKILL 2 s later. If the command has exited but one of its child
         processes keeps the output open, TimedOut is raised as well and that process keeps running, as it does over SSH.
         """
-        logged_argv = argv if self._log_arguments else argv[:1]
-        return run_logged(self.name, logged_argv, lambda: self._run(argv, timeout, stdin))
+        return run_logged(self.name, argv, lambda: self._run(argv, timeout, stdin))
 
     def _run(self, argv: tuple[str, ...], timeout: float, stdin: bytes) -> CommandResult:
         try:

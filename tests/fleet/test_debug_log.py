@@ -108,16 +108,14 @@ def test_debug_log_records_a_connection_attempt_that_times_out(ssh_site: Site, l
 def test_stdin_and_output_are_not_logged(node: Node, log: pytest.LogCaptureFixture) -> None:
     assert node.run(("cat",), timeout=10, stdin=SECRET.encode()).text == SECRET
     assert run_script(node, f"echo {SECRET} >&2; exit 3", "first", timeout=10).exit == 3
-    assert lines(log)[-1] == (
-        f"pve01: run /bin/sh -s -- first [{__name__}.test_stdin_and_output_are_not_logged] -> exit 3"
-    )
+    assert lines(log)[-1] == (f"pve01: run sh [{__name__}.test_stdin_and_output_are_not_logged] -> exit 3")
     assert SECRET not in log.text
 
 
 def test_debug_log_records_a_command_timeout_as_an_error(node: Node, log: pytest.LogCaptureFixture) -> None:
     with pytest.raises(TimedOut):
         node.run(("sleep", "30"), timeout=0.2)
-    assert re.match(r"pve01: run sleep 30 .* -> error: sleep on pve01 timed out", lines(log)[-1])
+    assert re.match(r"pve01: run sleep .* -> error: sleep on pve01 timed out", lines(log)[-1])
 
 
 def test_commands_are_not_logged_unless_debug_logging_is_enabled(node: Node, caplog: pytest.LogCaptureFixture) -> None:
@@ -125,27 +123,19 @@ def test_commands_are_not_logged_unless_debug_logging_is_enabled(node: Node, cap
     assert lines(caplog) == []
 
 
-def test_debug_log_shortens_a_long_script_to_one_line(log: pytest.LogCaptureFixture) -> None:
-    LocalNode("pve01").run(("/bin/sh", "-c", ": \x1b\n" + "true\n" * 500, "pvefleet-write", "/tmp/file"), timeout=10)
-    assert re.match(r"pve01: run /bin/sh -c ': \? true [true ]{40,50}\.\.\.' pvefleet-write /tmp/file ", lines(log)[0])
+def test_arguments_are_not_logged(node: Node, log: pytest.LogCaptureFixture) -> None:
+    node.run(("/bin/sh", "-c", f": curl -u ops:{SECRET}", SECRET, "--description", SECRET), timeout=10)
+    assert lines(log)[-1] == f"pve01: run sh [{__name__}.test_arguments_are_not_logged] -> exit 0"
+    assert SECRET not in log.text
 
 
-@pytest.mark.parametrize(
-    "arguments",
-    [
-        ("--password", SECRET),
-        (f"--cipassword={SECRET}",),
-        (f"pveum user add ann@pve --password 'a {SECRET}'",),
-        (f"PBS_PASSWORD={SECRET} backup",),
-        ("-H", f"Authorization: Bearer {SECRET}"),
-    ],
-)
-def test_debug_log_masks_arguments_that_look_like_secrets(
-    arguments: tuple[str, ...], log: pytest.LogCaptureFixture
+def test_the_error_of_a_command_is_logged_without_arguments_or_output(
+    node: Node, log: pytest.LogCaptureFixture
 ) -> None:
-    LocalNode("pve01").run(("true", *arguments), timeout=10)
-    assert "***" in log.text
-    assert SECRET[:4] not in log.text
+    with pytest.raises(TimedOut):
+        node.run(("/bin/sh", "-c", f"echo {SECRET}; echo {SECRET} >&2; sleep 30"), timeout=0.2)
+    assert "timed out" in log.text
+    assert SECRET not in log.text
 
 
 def test_a_password_command_is_logged_by_program_name_only(log: pytest.LogCaptureFixture) -> None:
@@ -171,7 +161,7 @@ def test_ipmitool_is_logged_without_the_password(
     program.write_text(f"#!{sys.executable}\n{(ROOT / 'tests/support/fake_ipmitool.py').read_text()}")
     program.chmod(0o755)
     server.bmc(type="ipmitool", path=str(tmp_path)).status()
-    assert re.fullmatch(r"this workstation: run ipmitool .* chassis power status .* -> exit 0", lines(log)[0])
+    assert re.fullmatch(r"this workstation: run ipmitool \S+ -> exit 0", lines(log)[0])
     assert server.service.password not in log.text
 
 
@@ -224,12 +214,14 @@ def stderr_of(site: Site, program: str, *arguments: str) -> list[str]:
 def test_debug_option_prints_only_the_log_records_of_pvefleet(site: Site, program: str, arguments: str) -> None:
     printed = stderr_of(site, program, *arguments.split(), "--", "echo hello")
     assert [line.split()[2:4] for line in printed] == [["pve01:", "connect"], ["pve01:", "find"], ["pve01:", "run"]]
+    assert "hello" not in "".join(printed)
 
 
 def test_stock_fab_with_debug_prints_no_library_records_after_loading_the_tasks(site: Site) -> None:
     printed = stderr_of(site, "fab", "-d", "cluster.exec", "pve01", "--", "echo hello")
     assert [line.startswith("debug ") for line in printed[-4:]] == [False, True, True, True]
     assert not any(line.startswith(("paramiko", "invoke.executor", "invoke.parser")) for line in printed)
+    assert "hello" not in "".join(printed)
 
 
 def test_successful_command_prints_nothing_on_stderr_without_the_debug_option(site: Site) -> None:

@@ -167,7 +167,7 @@ def _dump(login: SshDestination, *options: str) -> Dump:
     """Run ``ssh -G``. Return no settings if it cannot be started or times out."""
     user, port = ("-l", login.user) if login.user else (), ("-p", str(login.port)) if login.port else ()
     try:
-        result = LocalNode("this workstation", dict(current_environment().variables), log_arguments=True).run(
+        result = LocalNode("this workstation", dict(current_environment().variables)).run(
             ("ssh", "-T", *options, *user, *port, "-G", "--", login.host), timeout=_SECONDS
         )
     except NodeError:
