@@ -6,6 +6,8 @@ forever, and only a separate process under ``timeout`` can be abandoned.
 
 from __future__ import annotations
 
+import os
+
 from pvefleet.core.node import CommandResult, Node
 
 SINGLE_READ = "dd bs=16M count=1 iflag=direct status=none"
@@ -19,3 +21,8 @@ that another node has extended. Most also detect the end with a second read, whi
 def run_script(node: Node, text: str, *args: str, timeout: float) -> CommandResult:
     """Run the shell script *text* on *node* with *args* as ``$1``…. The text does not appear in the process list."""
     return node.run(("/bin/sh", "-s", "--", *args), timeout=timeout, stdin=text.encode())
+
+
+def run_command_line(node: Node, line: str, *, timeout: float) -> CommandResult:
+    """Run an operator's shell command on *node*, with empty input. It is not an argument, which sudo would log."""
+    return node.run(("/bin/sh", "-c", 'exec /bin/sh -c "$(cat)"'), timeout=timeout, stdin=os.fsencode(line))

@@ -40,7 +40,7 @@ newest=$(sed -n 's/^{{"epoch":\\([0-9]*\\),.*/\\1/p' "$dir/journal" 2>/dev/null 
 [ ! -e "$dir/pause" ] || exit {GuardStatus.PAUSED}
 """
 # Output and exit status are stored in /run, because the disk may be full and the connection may drop. A command that
-# has succeeded is not run again.
+# has succeeded is not run again. The output is deleted when it has been sent, because it may contain secrets.
 _RUN = f"""\
 set -u
 {SET_ENVIRONMENT}\
@@ -59,7 +59,7 @@ fi
 [ "$(cat "$kept.exit" 2>/dev/null)" = 0 ] ||
   (timeout -k 5 "$seconds" /bin/sh -c "$line" </dev/null >"$kept.out" 2>&1 9>&-; echo $? >"$kept.exit")
 cat "$kept.exit"
-tail -n 200 "$kept.out"
+[ ! -e "$kept.out" ] || {{ tail -n 200 "$kept.out" && rm "$kept.out"; }}
 """
 
 

@@ -16,6 +16,7 @@ from pvefleet.core.errors import ExitCode, NodeError, Refused, Unreachable
 from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import listed
 from pvefleet.core.node import Node
+from pvefleet.core.remote_files import run_command_line
 from pvefleet.core.task_traits import traits_of
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES
 from pvefleet.engine.guard import SET_ENVIRONMENT
@@ -51,7 +52,7 @@ def first_unmet_condition(
 
     def test(node: Node) -> UnmetCondition | None:
         for condition in (condition for condition in conditions if condition.test.node == node.name):
-            result = node.run(("/bin/sh", "-c", SET_ENVIRONMENT + condition.test.line), timeout=_timeout(condition))
+            result = run_command_line(node, SET_ENVIRONMENT + condition.test.line, timeout=_timeout(condition))
             if result.exit >= _TIMEOUT_STATUS:
                 reason = failure_reason.last_message(result.error_text.splitlines()) or f"exit status {result.exit}"
                 return UnmetCondition(strip_markup(condition.words), reason)

@@ -23,7 +23,7 @@ class AgreeingNode(NetworkedNode):
     """A node on which every condition of a runbook is met, even while polls do not reach the node."""
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        if "corosync-quorumtool" in argv[-1]:
+        if argv[1] == "-c" and b"corosync-quorumtool" in stdin:
             return CommandResult(0, b"", b"")
         return super().run(argv, timeout=timeout, stdin=stdin)
 

@@ -35,9 +35,9 @@ class WatchedNode(NetworkedNode):
     tests: list[str] = field(default_factory=list)
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        if "/root/MARK" not in argv[-1]:
+        if b"/root/MARK" not in stdin:
             return super().run(argv, timeout=timeout, stdin=stdin)
-        self.tests.append(argv[-1])
+        self.tests.append(stdin.decode())
         return CommandResult(1, b"", b"")
 
 

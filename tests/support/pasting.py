@@ -193,7 +193,7 @@ class _Node(NetworkedNode):
             # Only the facts script fails on an unreachable node.
             argv = ("sh",)
         elif argv[:2] == ("/bin/sh", "-c"):
-            return evaluate_condition(self.world, self.name, argv[2].removeprefix(SET_ENVIRONMENT))
+            return evaluate_condition(self.world, self.name, stdin.decode().removeprefix(SET_ENVIRONMENT))
         elif stdin == ADDRESS_PROBE.encode():
             return self._probe_addresses(argv[3:])
         elif stdin == list_runs_script().encode():
