@@ -127,4 +127,4 @@ def reconnect_steps(premise: ConfChangePremise, *, link: int, accepted: tuple[st
 def _load_commands(premise: ConfChangePremise, mode: str, text: str) -> tuple[Command, ...]:
     argv = ("/bin/sh", "-c", _LOAD, "pvefleet-load", mode, f"{premise.base} {digest(premise.edits[0].text)}")
     note = "replace /etc/corosync/corosync.conf; corosync-cfgtool -R"
-    return tuple(Command(name, argv, _LOAD_TIMEOUT, text.encode(), note) for name in premise.nodes)
+    return tuple(Command(name, argv, _LOAD_TIMEOUT, text.encode(), note, public_stdin=True) for name in premise.nodes)

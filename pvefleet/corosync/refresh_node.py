@@ -218,6 +218,7 @@ class RefreshNode(Procedure[RefreshPremise]):
             20.0,
             premise.text.encode(),
             f"validate with corosync -t, then write /etc/corosync/corosync.conf (version {premise.version})",
+            public_stdin=True,
         )
         yield Lane(
             (

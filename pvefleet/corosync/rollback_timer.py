@@ -67,7 +67,8 @@ def stage_command(node: str, edit: ConfEdit, ids: Sequence[int], links: int) -> 
     payload = f"{edit.text}{_SEPARATOR}\n{edit.revert}".encode()
     arguments = (str(edit.version), " ".join(map(str, ids)), str(links))
     note = f"stage corosync.conf version {edit.version} and its rollback file; corosync -t"
-    return Command(node, ("/bin/sh", "-c", _STAGE, "pvefleet-stage", *arguments), _STAGE_TIMEOUT, payload, note)
+    argv = ("/bin/sh", "-c", _STAGE, "pvefleet-stage", *arguments)
+    return Command(node, argv, _STAGE_TIMEOUT, payload, note, public_stdin=True)
 
 
 def arm_command(node: str, seconds: int) -> Command:

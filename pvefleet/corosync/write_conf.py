@@ -376,7 +376,7 @@ def write_command(node: str, text: str, version: int, replaceable: tuple[str, ..
     """Return the command that writes *text*. The timer must have *needed* seconds left; 0 if none is armed."""
     argv = ("/bin/sh", "-c", _WRITE, "pvefleet-write", " ".join(replaceable), str(needed))
     note = f"lock corosync.conf; write /etc/pve/corosync.conf.new (version {version}); mv it to corosync.conf"
-    return Command(node, argv, 60.0, text.encode(), note, may_refuse=True)
+    return Command(node, argv, 60.0, text.encode(), note, may_refuse=True, public_stdin=True)
 
 
 def reload_command(node: str) -> Command:

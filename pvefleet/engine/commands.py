@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from dataclasses import dataclass
+
+from pvefleet.node_runtime.programs import python_program
 
 REFUSED = 75
 """Exit status (EX_TEMPFAIL) with which a pvefleet script reports that it made no change. Its last line says why."""
@@ -47,7 +50,8 @@ class Command:
 
     Attributes:
         timeout: seconds after which the command is stopped on the node.
-        stdin: standard input, which is never shown or journaled. Pass secrets here.
+        stdin: standard input, which is never shown or journaled. Pass secrets here: each of its lines is removed from
+            the command's output before that is stored.
         note: text to show in the plan instead of an argv that is hard to read.
         may_refuse: the command is a pvefleet script that checks before it acts, and exit status :data:`REFUSED` means
             that the step made no change. The step's earlier commands must only prepare; later ones are skipped.
@@ -57,6 +61,7 @@ class Command:
             Its own failure comes too late to skip any command.
         delayed: the command only schedules its effect, such as a reboot. If the run is interrupted in this step,
             ``run.undo`` waits for the effect before it reverts the earlier steps.
+        public_stdin: *stdin* is a program or a file without secrets, so error messages may quote its lines.
     """
 
     node: str
@@ -68,8 +73,18 @@ class Command:
     stdin_prompt: str = ""
     queued: Queued | None = None
     delayed: bool = False
+    public_stdin: bool = False
+
+    def __post_init__(self) -> None:
+        if self.queued and (self.stdin or self.stdin_prompt):
+            raise ValueError("a queued command cannot have standard input")
 
     @property
     def shown(self) -> str:
         """The text that a plan prints for this command."""
         return self.note or shlex.join(self.argv)
+
+
+def with_hidden_input(argv: Sequence[str]) -> tuple[str, ...]:
+    """Return a command line that runs *argv*, and prints its output without the lines of its standard input."""
+    return ("python3", "-ISBc", python_program("pvefleet.engine.hide_input_program", "sys.exit(main())\n"), *argv)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pvefleet.engine.commands import REFUSED, UNLIMITED, Command
+from pvefleet.engine.commands import REFUSED, UNLIMITED, Command, with_hidden_input
 from pvefleet.engine.tasks_on_node import BACKLOG, RUNNING
 from pvefleet.facts.runs.detached import FOLDER, UNIT
 
@@ -64,12 +64,19 @@ def start(
     """Return the command that starts *argv* as a detached task. It refuses if an earlier attempt is still running.
 
     *task* is the task's name on the node and consists of letters, digits and dashes. *stdin_prompt* names a secret that
-    the operator enters and that becomes the standard input. The task is stopped after *seconds*, unless UNLIMITED.
+    the operator enters, that becomes the standard input, and that is kept out of the task's log. The task is stopped
+    after *seconds*, unless UNLIMITED.
     """
     if any(argument.startswith("$") or "${" in argument or "$$" in argument for argument in argv):
         raise ValueError(f"systemd would change a word of {argv[0]}: it begins with $, or has $$ or ${{")
     limit = "infinity" if seconds == UNLIMITED else f"{seconds:.0f}"
-    arguments = (task, limit, "yes" if stdin_prompt else "no", _RUN, *argv)
+    arguments = (
+        task,
+        limit,
+        "yes" if stdin_prompt else "no",
+        _RUN,
+        *(with_hidden_input(argv) if stdin_prompt else argv),
+    )
     script_argv = ("/bin/sh", "-c", _START, "pvefleet-start", *arguments)
     return Command(
         node, script_argv, _START_SECONDS, note=note or " ".join(argv), may_refuse=True, stdin_prompt=stdin_prompt

@@ -20,7 +20,7 @@ from math import inf
 from pvefleet.cluster.runs.step_failure import specific_reason
 from pvefleet.core import failure_reason
 from pvefleet.engine import queued_tasks
-from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.commands import REFUSED, Command, with_hidden_input
 from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.facts.agent.alerts import SETTINGS_FILE
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
@@ -229,12 +229,15 @@ def commands_script(parts: Sequence[StepCommands], *, nonce: str, before: Sequen
 
 def _run(command: Command, continues_after_failure: bool) -> str:
     source, before = "</dev/null", ""
+    argv: Sequence[str] = ("timeout", "-k", "5", f"{command.timeout:g}", *command.argv)
     if command.stdin:
+        # printf is built into the shell, so the input is not an argument of any process.
         before = f"printf %s {shlex.quote(base64.b64encode(command.stdin).decode())} | base64 -d | "
         source = ""
-    argv = shlex.join(("timeout", "-k", "5", f"{command.timeout:g}", *command.argv))
+        if not command.public_stdin:
+            argv = with_hidden_input(argv)
     # The subshell holds the lock and the command does not, so that a daemon that it starts cannot keep the lock.
-    run = f'{before}{argv} {source} >>"$dir/out" 2>&1 9>&-; said=$?; echo "exit $said" >>"$dir/out"'
+    run = f'{before}{shlex.join(argv)} {source} >>"$dir/out" 2>&1 9>&-; said=$?; echo "exit $said" >>"$dir/out"'
     on_refusal = f"{REFUSED}) declined=yes skip=yes ;; " if command.may_refuse else ""
     on_failure = "" if continues_after_failure else "*) skip=yes ;; "
     return f'[ -n "$skip" ] || ({run}; exit "$said")\ncase $? in 0) ;; {on_refusal}{on_failure}esac\n'

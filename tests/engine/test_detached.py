@@ -114,11 +114,23 @@ def test_detached_command_input_appears_in_neither_its_arguments_nor_a_file(node
         "pve04", "fifo", ("sh", "-c", 'read -r typed; expr length "$typed"'), seconds=60, stdin_prompt="a password"
     )
 
-    assert node.start(command, stdin=b"secret\n") == 0
+    assert node.start(command, stdin=b"swordfish\n") == 0
 
-    assert "secret" not in " ".join(command.argv)
-    assert "secret" not in (node.state / "argv").read_text()
+    assert "swordfish" not in " ".join(command.argv)
+    assert "swordfish" not in (node.state / "argv").read_text()
     assert {path.name for path in (node.root / "tasks" / "fifo").iterdir()} <= {"began", "log", "exit"}
+
+
+def test_the_log_of_a_detached_command_does_not_contain_its_echoed_input(node: FakeNode) -> None:
+    echo = ("sh", "-c", 'read -r typed; echo "Password: $typed"; echo "login failed"; exit 3')
+    command = detached.start("pve04", "fifo", echo, seconds=60, stdin_prompt="a password")
+
+    assert node.start(command, stdin=b"sword$fish\n") == 0
+    node.run(*detached.watch_task("pve04", "fifo").argv)
+
+    task = node.root / "tasks" / "fifo"
+    assert (task / "log").read_text() == "Password: <redacted>\nlogin failed\n"
+    assert (task / "exit").read_text() == "3\n"
 
 
 @pytest.mark.parametrize(
@@ -167,9 +179,9 @@ def test_watching_a_detached_task_waits_only_while_the_task_is_running(node: Fak
 
 
 def test_the_unit_command_contains_no_variable_that_systemd_would_expand() -> None:
-    run = detached.start("pve04", "join", ("true",), seconds=60).argv[7]
+    run, *command = detached.start("pve04", "join", ("true",), seconds=60, stdin_prompt="a password").argv[7:]
     assert "exit" in run
-    assert not re.search(r"\$[${]", run)
+    assert not re.search(r"\$[${]", " ".join((run, *command)))
 
 
 def facts_with_tasks(text: str) -> ClusterFacts:

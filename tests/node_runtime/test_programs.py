@@ -25,6 +25,7 @@ MAIN_MODULES = (
     "agent.alerts.state_on_node",
     "agent.black_box_on_node",
     "engine.backup_on_node",
+    "engine.hide_input_program",
     "engine.tasks_on_node",
     "facts.boot.files_program",
     "facts.boot.nics_program",

@@ -293,7 +293,9 @@ class RepairDatabase(Procedure[RepairPremise]):
 
     def _upload(self, name: str, *, content: bytes = b"", secret: str = "") -> Command:
         argv = ("/bin/sh", "-c", _UPLOAD, "pvefleet-upload", self._directory, name)
-        return Command(self.node, argv, _UPLOAD_SECONDS, content, f"upload {name}", stdin_prompt=secret)
+        return Command(
+            self.node, argv, _UPLOAD_SECONDS, content, f"upload {name}", stdin_prompt=secret, public_stdin=not secret
+        )
 
 
 def _new_owners(facts: ClusterFacts, decision: Decision, damaged: DatabaseCopy) -> dict[int, str]:

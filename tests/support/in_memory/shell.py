@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING, Any
 from lab.pve.cfs import CommandError
 from pvefleet.core.node import CommandResult
 from pvefleet.engine import guard
+from pvefleet.engine.commands import with_hidden_input
 from pvefleet.facts.guests.configs import LIVE_TASKS
 from pvefleet.facts.guests.pending_imports import PROC_ASSIGNMENT
 from tests.support.in_memory.call import Call, RealProgram
@@ -81,6 +82,8 @@ _REPLACEMENTS = {
     guard._CLUSTER: _PRINT_FINGERPRINT,
     "last-shutdown now=$(date +%s)": f"last-shutdown now={NOW - 86400:.0f}",
     "/usr/bin/python3": "python3",
+    # The real program would run the real timeout. test_secret_input.py tests both.
+    shlex.join(with_hidden_input(())): "",
     # A loop in the background must not advance the simulated clock.
     "while sleep 3 >/dev/null": "while false >/dev/null",
     PROC_ASSIGNMENT: 'proc=/run/proc\nkill() { env kill "$@"; }\n',
