@@ -19,7 +19,7 @@ from tests.support.replication_reports import codes_and_subjects, make_replicati
         ({"target": "pve01"}, "the target is the guest's own node"),
         ({"target": "pve09"}, "the target pve09 is not a cluster node"),
         ({"schedule": "*/60"}, "the schedule '*/60' is invalid"),
-        ({"schedule": "2015-10-21"}, "the schedule '2015-10-21' has no future runs"),
+        ({"schedule": "2019-03-12"}, "the schedule '2019-03-12' has no future runs"),
     ],
 )
 def test_a_replication_job_with_an_invalid_target_or_schedule_is_critical(options: dict[str, str], why: str) -> None:

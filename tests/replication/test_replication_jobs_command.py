@@ -54,7 +54,7 @@ def test_replication_create_accepts_a_fully_qualified_host_name_as_target() -> N
         ({"target": "pve09"}, "node 'pve09' is not defined in hosts.toml", "known names: pve01, pve02"),
         ({"target": "pve2"}, "node 'pve2' is not defined in hosts.toml", "did you mean pve02?"),
         ({"schedule": "*/60"}, "invalid schedule: expected a weekday", "for every hour write *:00"),
-        ({"schedule": "2015-10-21"}, "has no future runs", "explain-schedule"),
+        ({"schedule": "2019-03-12"}, "has no future runs", "explain-schedule"),
         ({"rate": "0"}, "a number of at least 1", ""),
         ({"rate": "nan"}, "a number of at least 1", ""),
         ({"comment": "two\nlines"}, "single line", ""),

@@ -95,7 +95,7 @@ def test_a_schedule_step_that_does_not_divide_its_unit_skips_the_first_value(sch
     assert next_runs(schedule, "2026-01-15 12:00") == runs
 
 
-@pytest.mark.parametrize("schedule", ["2015-10-21", "*-02-30", "0-0", "2-30 12:00", "1-0", "2026-1-1"])
+@pytest.mark.parametrize("schedule", ["2019-03-12", "*-02-30", "0-0", "2-30 12:00", "1-0", "2026-1-1"])
 def test_a_schedule_with_a_past_or_impossible_date_has_no_next_run(schedule: str) -> None:
     assert parse(schedule).next_after(epoch("2026-01-15 12:00"), BERLIN) is None
 

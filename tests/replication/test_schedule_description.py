@@ -64,7 +64,7 @@ def test_describe_schedule_explains_a_calendar_event_in_plain_english(text: str,
         ("22/2:0", "matches only 22: a repetition does not wrap around"),
         ("5/0:30", "5/0 matches only 5"),
         ("*", "every minute"),
-        ("2015-10-21", ""),
+        ("2019-03-12", ""),
         ("*-02-30", "does not exist, so the job never runs"),
         ("12:05:30", "the scheduler checks only once a minute"),
         ("8-17 00:00", "8-17 is read as a date (day 17 of August); for hours write 8..17:00"),
@@ -157,5 +157,5 @@ def test_no_clock_changes_are_reported_for_utc_or_a_zone_without_daylight_saving
 
 
 def test_an_expired_schedule_has_no_runs_around_a_daylight_saving_change() -> None:
-    change = clock_changes(parse("2015-10-21"), BERLIN, START)[0]
+    change = clock_changes(parse("2019-03-12"), BERLIN, START)[0]
     assert (change.last_run, change.next_run, change.usual_seconds) == (None, None, None)

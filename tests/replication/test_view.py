@@ -212,10 +212,10 @@ def test_explain_schedule_prints_warnings_before_the_next_runs(monkeypatch: pyte
 
     assert int(report.exit_code) == 4
     assert printed.index("WARNING  ") < printed.index("NEXT RUNS")
-    assert "This schedule has no future runs." in render(explain_schedule("2015-10-21"), monkeypatch)
+    assert "This schedule has no future runs." in render(explain_schedule("2019-03-12"), monkeypatch)
 
 
-@pytest.mark.parametrize("schedule", ["2:30", "mon..fri 22", "2015-10-21", "*/15 UTC"])
+@pytest.mark.parametrize("schedule", ["2:30", "mon..fri 22", "2019-03-12", "*/15 UTC"])
 @pytest.mark.parametrize("width", [60, 80, 200])
 def test_explain_schedule_output_fits_the_terminal_and_matches_its_schema(
     monkeypatch: pytest.MonkeyPatch, schedule: str, width: int

@@ -166,7 +166,7 @@ def test_a_vm_that_a_full_thin_pool_has_paused_names_the_pool() -> None:
     world["pve01"].overrides["machine-states"] = machine_states_answer({101: "io-error"})
 
     pool, paused = status(world)
-    assert pool.message == "thin pool vm-data/vm-data on pve01 has run out of metadata space"
+    assert pool.message == "thin pool vm-ssd/fast-pool on pve01 has run out of metadata space"
     assert pool.affected == ("101",)
-    assert paused.message.endswith("; thin pool vm-data/vm-data has run out of metadata space")
+    assert paused.message.endswith("; thin pool vm-ssd/fast-pool has run out of metadata space")
     assert run_checks(fleet_of(world), only="GST-E,DSK")[1].findings == (pool, paused)

@@ -21,8 +21,8 @@ zfspool: local-zfs
 \tpool rpool/data
 
 lvmthin: thin
-\tvgname vm-data
-\tthinpool vm-data
+\tvgname vm-ssd
+\tthinpool fast-pool
 
 lvm: mirrored
 \tvgname raid
@@ -52,8 +52,8 @@ def host_with_disks() -> World:
     disks = [
         *(_device(name, "disk", _device(f"{name}1", "part", array)) for name in ("sda", "sdb")),
         *(_device(name, "disk", lun) for name in ("sdd", "sde")),
-        _device("sdf", "disk", _device("sdf1", "part", fstype="zfs_member", label="rpool"), serial="5PHAUL7F"),
-        _device("nvme0n1", "disk", _device("vm--data-vm--data_tdata", "lvm")),
+        _device("sdf", "disk", _device("sdf1", "part", fstype="zfs_member", label="rpool"), serial="LAB-0F42"),
+        _device("nvme0n1", "disk", _device("vm--ssd-fast--pool_tdata", "lvm")),
     ]
     set_source_output(world, "block-devices", json.dumps({"blockdevices": disks}))
     set_pool_state(world, "ONLINE", mirror_status("ONLINE       0     0     0", state="ONLINE"))
@@ -126,7 +126,7 @@ def set_disk_state(
 def set_thin_pool_usage(world: World, *, data: int = 61, metadata: int = 3, mode: str = "rw", flag: str = "-") -> None:
     """Set the usage of the thin pool, in percent."""
     status = f"2 {metadata * 10}/1000 {data * 10}/1000 - {mode} no_discard_passdown queue_if_no_space {flag} 256 "
-    set_source_output(world, "dm-status", f"vm--data-vm--data-tpool: 0 32768 thin-pool {status}\n")
+    set_source_output(world, "dm-status", f"vm--ssd-fast--pool-tpool: 0 32768 thin-pool {status}\n")
 
 
 def set_san_paths(world: World, *paths: str, sessions: tuple[str, str] = ("LOGGED_IN", "LOGGED_IN")) -> None:

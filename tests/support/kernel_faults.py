@@ -1,7 +1,7 @@
 """Kernel messages, resource pressure and stalled tasks for a cluster model.
 
-The messages follow logs that operators have published; the tests in tests/field name their sources. They pass through
-the real shell source, with a function in place of journalctl.
+The messages have the formats of Linux, with invented devices and numbers. They pass through the real shell source, with
+a function in place of journalctl.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ from tests.support.in_memory.world import World, make_storage_world
 Message = tuple[float, str]
 """The age of a kernel message in seconds, and its text."""
 
-HUNG_TASK = "INFO: task txg_sync:4194999 blocked for more than 122 seconds."
-MEDIUM_ERROR = "critical medium error, dev sdb, sector 4096208 op 0x0:(READ) flags 0x0 phys_seg 1 prio class 0"
-EXT4_ERROR = "EXT4-fs error (device dm-3): ext4_find_entry:1663: inode #2: comm ls: reading directory lblock 0"
-CORRECTED = "EDAC MC0: 1 CE memory read error on CPU_SrcID#0_Channel#0_DIMM#0 (channel:0 slot:0 page:0x320 offset:0x0)"
-PCIE_ERROR = "nvme 0000:34:00.0: PCIe Bus Error: severity=Uncorrectable (Fatal), type=Data Link Layer, (Receiver ID)"
-E1000E_HANG = "e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang:\n  TDH <f6>\n  next_to_clean <f6>"
-SOFT_LOCKUP = "watchdog: BUG: soft lockup - CPU#3 stuck for 23s! [kvm:2231]"
+HUNG_TASK = "INFO: task txg_sync:4194999 blocked for more than 245 seconds."
+MEDIUM_ERROR = "critical medium error, dev sdb, sector 73519416 op 0x0:(READ) flags 0x0 phys_seg 6 prio class 2"
+EXT4_ERROR = "EXT4-fs error (device dm-3): ext4_lookup:1815: inode #40962: comm tar: deleted inode referenced: 41107"
+CORRECTED = "EDAC MC1: 1 CE memory scrubbing error on DIMM_F2 (channel:5 slot:1 page:0x7b41c9 offset:0x6c0)"
+PCIE_ERROR = "ice 0000:c7:00.1: PCIe Bus Error: severity=Uncorrectable (Fatal), type=Transaction Layer, (Requester ID)"
+E1000E_HANG = "e1000e 0000:0b:00.0 eno1: Detected Hardware Unit Hang:\n  TDH <3b>\n  next_to_clean <3b>"
+SOFT_LOCKUP = "watchdog: BUG: soft lockup - CPU#11 stuck for 48s! [kvm:60417]"
 UPID = "UPID:pve01:00000400:00001000:6A000000:vzdump::root@pam:"
 
 _VOLUME = {"name": "data-vm--101--disk--0", "kname": "dm-3", "type": "lvm"}
 _DISKS = [
     {"name": "sda", "kname": "sda", "type": "disk", "fstype": "zfs_member", "label": "rpool"},
-    {"name": "sdb", "kname": "sdb", "type": "disk", "serial": "WD-WCC4E1234567", "children": [_VOLUME]},
+    {"name": "sdb", "kname": "sdb", "type": "disk", "serial": "LAB-0B17", "children": [_VOLUME]},
 ]
 _STORAGES = "zfspool: local-zfs\n\tpool rpool/data\n\nlvmthin: thin\n\tvgname data\n\tthinpool data\n"
 
@@ -82,14 +82,14 @@ def set_kernel_log(world: World, *messages: Message, exit_status: int = 0) -> No
     world["pve01"].overrides[source.name] = (answer.exit, answer.stdout.decode(), answer.stderr.decode())
 
 
-def oom_kill(age: float, cgroup: str, name: str = "kvm", *, limit: str = "", pid: int = 1705) -> tuple[Message, ...]:
+def oom_kill(age: float, cgroup: str, name: str = "kvm", *, limit: str = "", pid: int = 35290) -> tuple[Message, ...]:
     """Return the two messages of an OOM kill. *limit* is the cgroup that reached its limit, if the host had memory."""
     constraint, scope = ("MEMCG", f"oom_memcg={limit}") if limit else ("NONE", "global_oom")
     summary = f"constraint=CONSTRAINT_{constraint},nodemask=(null),cpuset=ns,mems_allowed=0,{scope},task_memcg={cgroup}"
     reason = "Memory cgroup out of memory" if limit else "Out of memory"
     return (
         (age, f"oom-kill:{summary},task={name},pid={pid},uid=0"),
-        (age, f"{reason}: Killed process {pid} ({name}) total-vm:9727420kB, anon-rss:8042820kB, file-rss:1536kB"),
+        (age, f"{reason}: Killed process {pid} ({name}) total-vm:6815744kB, anon-rss:5242880kB, file-rss:2304kB"),
     )
 
 

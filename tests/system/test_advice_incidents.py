@@ -1,4 +1,4 @@
-"""Public incident reports, re-created on the lab. The printed advice must repair each of them."""
+"""Faults that operators meet in practice, created on the lab. The printed advice must repair each of them."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def labs(tmp_path_factory: pytest.TempPathFactory) -> Labs:
 
 
 def test_following_the_advice_restores_quorum_on_a_node_where_corosync_was_disabled(labs: Labs) -> None:
-    """https://github.com/community-scripts/ProxmoxVE/issues/3362"""
+    """A setup script for standalone hosts has disabled the cluster services."""
     cluster = labs.healthy(THREE_NODES)
     cluster.shell("pve02", "systemctl disable --now pve-ha-lrm pve-ha-crm corosync")
 
@@ -54,10 +54,7 @@ def test_following_the_advice_restores_quorum_on_a_node_where_corosync_was_disab
 
 
 def test_following_the_advice_restores_quorum_on_a_node_where_corosync_failed_to_start_at_boot(labs: Labs) -> None:
-    """https://github.com/lae/ansible-role-proxmox/issues/56
-
-    Unlike the version in the report, corosync 3 waits for its addresses. A failing start stands in for the race.
-    """
+    """A failing start stands in for a network that comes up too late."""
     cluster = labs.healthy(THREE_NODES)
     drop_in = f"{UNITS}/corosync.service.d/late-network.conf"
     cluster.write("pve03", drop_in, run_before_start("/bin/false"))
@@ -71,7 +68,7 @@ def test_following_the_advice_restores_quorum_on_a_node_where_corosync_failed_to
 
 
 def test_following_the_advice_cleans_up_a_snapshot_deletion_that_failed_with_a_storage_error(labs: Labs) -> None:
-    """https://github.com/PegaProx/project-pegaprox/issues/422. A hold stands in for the stale NFS file handle."""
+    """A ZFS hold stands in for the storage error."""
     cluster = labs.healthy(THREE_NODES)
     snapshot = "rpool/data/vm-103-disk-0@transfer"
     cluster.shell("pve01", f"qm snapshot 103 transfer && zfs hold fault {snapshot}")
@@ -81,7 +78,6 @@ def test_following_the_advice_cleans_up_a_snapshot_deletion_that_failed_with_a_s
 
 
 def test_following_the_advice_restarts_a_vm_whose_node_lost_power_during_a_live_migration(labs: Labs) -> None:
-    """https://github.com/yuhongwei380/Promox-docs/issues/23"""
     cluster = labs.healthy(THREE_NODES)
     mark_lab_for_replacement()
     cluster.write("pve01", "/etc/pvelab/durations.json", '{"zfs-send": 60}')
@@ -95,7 +91,6 @@ def test_following_the_advice_restarts_a_vm_whose_node_lost_power_during_a_live_
 
 
 def test_following_the_advice_frees_a_full_zfs_pool_by_deleting_one_of_a_guests_two_replicas(labs: Labs) -> None:
-    """https://github.com/osm-fr/infrastructure/issues/652"""
     cluster = labs.healthy(THREE_NODES)
     mark_lab_for_replacement()
     cluster.shell("pve02", REPLICATED_VM)
@@ -115,7 +110,6 @@ def test_following_the_advice_frees_a_full_zfs_pool_by_deleting_one_of_a_guests_
 
 
 def test_following_the_advice_starts_a_container_whose_hookscript_failed_at_boot(labs: Labs) -> None:
-    """https://github.com/MacRimi/ProxMenux/issues/91"""
     cluster = labs.healthy(THREE_NODES)
     script = "/var/lib/vz/snippets/check-mounts"
     cluster.write("pve03", script, "#!/bin/sh\necho 'the share is not mounted'\nexit 1\n", "755")
@@ -132,7 +126,6 @@ def test_following_the_advice_starts_a_container_whose_hookscript_failed_at_boot
 
 
 def test_following_the_advice_ends_ha_maintenance_mode_when_all_nodes_were_left_in_it(labs: Labs) -> None:
-    """https://github.com/PegaProx/project-pegaprox/issues/141"""
     cluster = labs.healthy(WITH_HA)
     mark_lab_for_replacement()
     for node in cluster.lab.names:
@@ -145,7 +138,7 @@ def test_following_the_advice_ends_ha_maintenance_mode_when_all_nodes_were_left_
 
 
 def test_following_the_advice_restores_the_qdevice_vote_after_qnetd_lost_its_certificate_database(labs: Labs) -> None:
-    """https://github.com/bcleonard/proxmox-qdevice/issues/28, but with a QDevice that was already in use."""
+    """The QDevice was in use before it lost the database."""
     cluster = labs.healthy(WITH_QDEVICE)
     mark_lab_for_replacement()
     cluster.shell(QNETD, "rm -r /etc/corosync/qnetd/nssdb; systemctl restart corosync-qnetd; true")
@@ -160,7 +153,6 @@ def test_following_the_advice_restores_the_qdevice_vote_after_qnetd_lost_its_cer
 
 
 def test_following_the_advice_starts_the_guests_whose_zfs_pool_was_unavailable_at_boot(labs: Labs) -> None:
-    """https://github.com/SaumonNet/proxmox-nixos/issues/122"""
     cluster = labs.healthy(STANDALONE)
     drop_in = f"{UNITS}/pve-guests.service.d/late-pool.conf"
     cluster.write("pve01", drop_in, run_before_start("/usr/sbin/zpool export rpool"))
@@ -172,7 +164,7 @@ def test_following_the_advice_starts_the_guests_whose_zfs_pool_was_unavailable_a
 
 
 def test_following_the_advice_starts_pmxcfs_after_a_restore_left_files_in_its_mount_point(labs: Labs) -> None:
-    """https://github.com/DerDanilo/proxmox-stuff/issues/5. The cause is inferred from the restore script."""
+    """A backup of /etc/pve was copied back while pmxcfs was stopped."""
     cluster = labs.healthy(STANDALONE)
     mark_lab_for_replacement()
     cluster.write("pve01", "/root/libfuse2", REFUSE_USED_MOUNT_POINT, "755")

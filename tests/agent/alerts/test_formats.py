@@ -47,7 +47,7 @@ def test_alert_for_a_failing_disk_names_the_disk_its_serial_number_and_the_guest
     (document,) = (event_document(event) for event in agent.events if event.finding.code == "DSK-W-0008")
 
     assert "disk sdf on pve01" in document["content"]
-    assert "\n  serial number or WWN: 5PHAUL7F\n  guests at risk: 100 (storage" in document["content"]
+    assert "\n  serial number or WWN: LAB-0F42\n  guests at risk: 100 (storage" in document["content"]
 
 
 def test_alert_for_a_dead_disk_also_lists_a_second_dead_disk_of_the_same_node_and_its_guests() -> None:

@@ -29,9 +29,9 @@ EXPECTED = {
     "DSK-W-0008": ("disk sdf on pve01 has 8 unreadable sectors", "100"),
     "DSK-E-0009": ("disk nvme0n1 on pve01 is dead", "101"),
     "DSK-W-0010": ("disk sdf on pve01 does not respond: smartctl timed out", "100"),
-    "DSK-E-0011": ("thin pool vm-data/vm-data on pve01 has run out of data space", "101"),
-    "DSK-W-0012": ("thin pool vm-data/vm-data on pve01 has little metadata space left", "101"),
-    "DSK-E-0013": ("thin pool vm-data/vm-data on pve01 needs a check of its metadata", "101"),
+    "DSK-E-0011": ("thin pool vm-ssd/fast-pool on pve01 has run out of data space", "101"),
+    "DSK-W-0012": ("thin pool vm-ssd/fast-pool on pve01 has little metadata space left", "101"),
+    "DSK-E-0013": ("thin pool vm-ssd/fast-pool on pve01 needs a check of its metadata", "101"),
     "DSK-W-0014": ("pve01 has lost a path to multipath device mpatha", "103"),
     "DSK-E-0015": ("pve01 has lost all paths to multipath device mpatha", "103"),
     "DSK-E-0016": (f"pve01 has lost its iSCSI session to {TARGET} at 192.0.2.8", "103"),
@@ -218,7 +218,7 @@ def test_unknown_states_of_a_thin_pool_and_a_path_are_not_healthy() -> None:
     faults.set_thin_pool_usage(pool, mode="frozen")
     faults.set_san_paths(path, "A", "X")
 
-    assert summary(pool) == "DSK-E-0013 thin pool vm-data/vm-data is in an unknown state (frozen)"
+    assert summary(pool) == "DSK-E-0013 thin pool vm-ssd/fast-pool is in an unknown state (frozen)"
     assert summary(path).startswith("DSK-W-0014")
 
 

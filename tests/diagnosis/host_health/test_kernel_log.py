@@ -10,40 +10,41 @@ from tests.support import kernel_faults as faults
 from tests.support.fixes import fix_problem
 from tests.support.kernel_faults import busy_host, kernel_findings, oom_kill, set_kernel_log, set_pressure
 
+# The messages have the formats of Linux, with invented devices and numbers.
 HARMLESS = (
-    "blk_update_request: I/O error, dev fd0, sector 0 op 0x0:(READ) flags 0x0 phys_seg 1 prio class 0",
-    "I/O error, dev sr0, sector 2097136 op 0x0:(READ) flags 0x80700 phys_seg 1 prio class 0",
-    "I/O error, dev sdf, sector 0 op 0x0:(READ) flags 0x0 phys_seg 1 prio class 0",
-    "critical target error, dev sda, sector 3146752 op 0x3:(DISCARD) flags 0x800 phys_seg 1 prio class 0",
-    "operation not supported error, dev nvme0n1, sector 2048 op 0x9:(WRITE_ZEROES) flags 0x800 phys_seg 0",
-    "pcieport 0000:00:1c.0: PCIe Bus Error: severity=Correctable, type=Physical Layer, (Receiver ID)",
-    "nvme nvme0: missing or invalid SUBNQN field.",
-    "nvme nvme0: I/O tag 12 (100c) QID 3 timeout, completion polled",
-    "EDAC MC0: Giving out device to module ie31200_edac controller IE31200: DEV 0000:00:00.0 (POLLED)",
-    "EDAC igen6 MC0: HANDLING IBECC MEMORY ERROR",
-    "ACPI BIOS Error (bug): Could not resolve symbol [\\_SB.PR00._CPC], AE_NOT_FOUND (20230628/psargs-330)",
-    "[Firmware Bug]: TSC_DEADLINE disabled due to Errata; please update microcode to version: 0xb2 (or later)",
-    "EXT4-fs (dm-7): write access unavailable, skipping orphan cleanup",
-    "EXT4-fs warning (device dm-7): ext4_multi_mount_protect:328: MMP interval 42 higher than expected, please wait.",
-    "ata1.00: exception Emask 0x0 SAct 0x0 SErr 0x50000 action 0x6 frozen",
-    "Buffer I/O error on dev dm-7, logical block 0, async page read",
-    "Buffer I/O error on dev sr0, logical block 512, async page read",
-    "traps: php[2231] general protection fault ip:7f0c sp:7ffd error:0 in libc.so.6[7f0c+155000]",
-    "x86/split lock detection: #AC: CPU 0/KVM/2231 took a split_lock trap at address: 0x7ef1d050",
+    "blk_update_request: I/O error, dev fd1, sector 0 op 0x0:(READ) flags 0x0 phys_seg 2 prio class 2",
+    "I/O error, dev sr1, sector 731904 op 0x0:(READ) flags 0x80700 phys_seg 4 prio class 2",
+    "I/O error, dev sdq, sector 0 op 0x0:(READ) flags 0x0 phys_seg 3 prio class 2",
+    "critical target error, dev sda, sector 58204160 op 0x3:(DISCARD) flags 0x0 phys_seg 1 prio class 2",
+    "operation not supported error, dev nvme3n1, sector 917504 op 0x9:(WRITE_ZEROES) flags 0x0 phys_seg 0",
+    "pcieport 0000:c0:03.4: PCIe Bus Error: severity=Correctable, type=Data Link Layer, (Transmitter ID)",
+    "nvme nvme3: missing or invalid SUBNQN field.",
+    "nvme nvme3: I/O tag 419 (71a3) QID 14 timeout, completion polled",
+    "EDAC MC2: Giving out device to module lab_edac controller LAB: DEV 0000:7e:0c.0 (INTERRUPT)",
+    "EDAC igen6 MC1: HANDLING IBECC MEMORY ERROR",
+    "ACPI BIOS Error (bug): Could not resolve symbol [\\_SB.LAB0.FAN7], AE_NOT_FOUND (20240827/psargs-332)",
+    "[Firmware Bug]: TSC_DEADLINE disabled due to Errata; please update microcode to version: 0x47 (or later)",
+    "EXT4-fs (dm-19): write access unavailable, skipping orphan cleanup",
+    "EXT4-fs warning (device dm-19): ext4_multi_mount_protect:324: MMP interval 57 higher than expected, please wait.",
+    "ata9.00: exception Emask 0x0 SAct 0x1c00 SErr 0x0 action 0x6 frozen",
+    "Buffer I/O error on dev dm-19, logical block 0, async page read",
+    "Buffer I/O error on dev sr1, logical block 91488, async page read",
+    "traps: report[60417] general protection fault ip:55d3 sp:7ffe error:0 in report[55d0+9000]",
+    "x86/split lock detection: #AC: CPU 5/KVM/60417 took a split_lock trap at address: 0x41c09e3f",
     "zfs: module license 'CDDL' taints kernel.",
 )
 FAULTY = (
-    (Fault.IO_ERROR, "nvme0", "nvme nvme0: controller is down; will reset: CSTS=0xffffffff, PCI_STATUS=0x10"),
-    (Fault.IO_ERROR, "nvme1", "nvme nvme1: I/O tag 256 (a100) opcode 0x1 (Write) QID 1 timeout, reset controller"),
-    (Fault.IO_ERROR, "sda", "blk_update_request: I/O error, dev sda, sector 16447 op 0x1:(WRITE) flags 0x100000"),
-    (Fault.FILESYSTEM_ERROR, "dm-2", "XFS (dm-2): Corruption detected. Unmount and run xfs_repair"),
-    (Fault.HARDWARE_ERROR, "", "mce: [Hardware Error]: CPU 0: Machine Check Exception: f Bank 3: bd80000000070134"),
-    (Fault.HARDWARE_ERROR, "", "{763}[Hardware Error]: event severity: fatal"),
-    (Fault.CORRECTED_ERROR, "", "mce: [Hardware Error]: CPU 2: Machine Check: 0 Bank 4: e600000000020408"),
-    (Fault.NIC_HANG, "eth1", "NETDEV WATCHDOG: eth1 (ixgbe): transmit queue 2 timed out"),
-    (Fault.NIC_HANG, "enp3s0", "r8152 4-1.1:1.0 enp3s0: NETDEV WATCHDOG: CPU: 4: transmit queue 0 timed out 6129 ms"),
-    (Fault.HUNG_TASK, "kworker/u16:2", "INFO: task kworker/u16:2:812 blocked for more than 120 seconds."),
-    (Fault.OOPS, "", "BUG: kernel NULL pointer dereference, address: 0000000000000008"),
+    (Fault.IO_ERROR, "nvme4", "nvme nvme4: controller is down; will reset: CSTS=0x3, PCI_STATUS=0x2010"),
+    (Fault.IO_ERROR, "nvme7", "nvme nvme7: I/O tag 733 (52dd) opcode 0x2 (Read) QID 9 timeout, reset controller"),
+    (Fault.IO_ERROR, "sdk", "blk_update_request: I/O error, dev sdk, sector 88310272 op 0x1:(WRITE) flags 0x700"),
+    (Fault.FILESYSTEM_ERROR, "dm-23", "XFS (dm-23): Corruption detected. Unmount and run xfs_repair"),
+    (Fault.HARDWARE_ERROR, "", "mce: [Hardware Error]: CPU 19: Machine Check Exception: 5 Bank 11: b2000000004e0151"),
+    (Fault.HARDWARE_ERROR, "", "{12}[Hardware Error]: event severity: fatal"),
+    (Fault.CORRECTED_ERROR, "", "mce: [Hardware Error]: CPU 27: Machine Check: 0 Bank 9: 9000004000310093"),
+    (Fault.NIC_HANG, "eth6", "NETDEV WATCHDOG: eth6 (bnx2x): transmit queue 13 timed out"),
+    (Fault.NIC_HANG, "ens7f1", "ice 0000:c7:00.1 ens7f1: NETDEV WATCHDOG: CPU: 21: transmit queue 6 timed out 5377 ms"),
+    (Fault.HUNG_TASK, "kworker/u96:5", "INFO: task kworker/u96:5:47106 blocked for more than 368 seconds."),
+    (Fault.OOPS, "", "BUG: kernel NULL pointer dereference, address: 00000000000002d8"),
     (Fault.PANIC, "", "Kernel panic - not syncing: Fatal exception in interrupt"),
 )
 
@@ -77,8 +78,8 @@ def test_oom_finding_distinguishes_a_containers_memory_limit_from_a_nested_limit
     world = busy_host()
     faults.FAULTS["KRN-W-0002"](world)
     (own,) = kernel_findings(world)
-    docker = "/lxc/101/ns/system.slice/docker-91e4dfe239d1.scope"
-    set_kernel_log(world, *oom_kill(60, docker, "workerd", limit=docker))
+    docker = "/lxc/101/ns/system.slice/docker-5c07ab3e68f2.scope"
+    set_kernel_log(world, *oom_kill(60, docker, "indexer", limit=docker))
     (nested,) = kernel_findings(world)
 
     assert own.message == "CT 101 (ct101) on pve01 reached its own memory limit, and the kernel killed apt-get"
@@ -104,12 +105,12 @@ def test_a_failing_disk_is_one_finding_with_its_guests_and_consequences() -> Non
 
     assert finding.message == "the kernel on pve01 reported I/O errors on sdb"
     assert (finding.affected, finding.commands) == (("101",), ("smartctl -a /dev/sdb",))
-    assert all(text in "\n".join(finding.evidence) for text in ("WD-WCC4E1234567", "EXT4-fs error", "txg_sync"))
+    assert all(text in "\n".join(finding.evidence) for text in ("LAB-0B17", "EXT4-fs error", "txg_sync"))
 
 
 def test_flood_of_kernel_errors_is_truncated_and_does_not_hide_an_earlier_fault() -> None:
     world = busy_host()
-    flood = [(60, faults.MEDIUM_ERROR.replace("4096208", str(sector))) for sector in range(1, 5000)]
+    flood = [(60, faults.MEDIUM_ERROR.replace("73519416", str(sector))) for sector in range(1, 5000)]
     set_kernel_log(world, (7200, faults.SOFT_LOCKUP), *flood)
     disk, lockup = kernel_findings(world)
 
@@ -158,14 +159,14 @@ def test_a_node_without_free_memory_is_blamed_instead_of_its_container_and_its_s
 @pytest.mark.parametrize(
     ("message", "times", "expected"),
     [
-        ("mpt3sas_cm0: SAS host is non-operational !!!!", 1, "I/O errors on mpt3sas_cm0"),
+        ("mpt3sas_cm2: SAS host is non-operational !!!!", 1, "I/O errors on mpt3sas_cm2"),
         (
-            "Buffer I/O error on dev dm-3, logical block 9255, lost async page write",
+            "Buffer I/O error on dev dm-3, logical block 604118, lost async page write",
             1,
             "I/O errors on dm-3 (rootfs of CT 101)",
         ),
-        ("ata3.00: exception Emask 0x10 SAct 0x0 SErr 0x90202 action 0xe frozen", 10, "I/O errors on ata3"),
-        ("igc 0000:02:00.0 enp2s0: PCIe link lost, device now detached", 1, "enp2s0 of pve01 stopped transmitting"),
+        ("ata7.00: exception Emask 0x50 SAct 0x600 SErr 0x280900 action 0x6 frozen", 10, "I/O errors on ata7"),
+        ("igc 0000:57:00.0 enp87s0: PCIe link lost, device now detached", 1, "enp87s0 of pve01 stopped transmitting"),
     ],
 )
 def test_a_failing_controller_port_volume_or_nic_is_named(message: str, times: int, expected: str) -> None:
@@ -181,7 +182,7 @@ def test_a_failing_controller_port_volume_or_nic_is_named(message: str, times: i
 def test_a_few_exceptions_on_each_sata_port_give_no_finding() -> None:
     world = busy_host()
     set_kernel_log(
-        world, *[(60, f"ata{port}: exception Emask 0x10 SAct 0x0 SErr 0x4050000 action 0xe") for port in (1, 2)] * 9
+        world, *[(60, f"ata{port}: exception Emask 0x10 SAct 0x0 SErr 0x10200 action 0xe") for port in (1, 2)] * 9
     )
 
     assert kernel_findings(world) == ()

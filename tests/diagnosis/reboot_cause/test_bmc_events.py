@@ -10,7 +10,7 @@ from pvefleet.diagnosis.reboot_cause.report import Cause, Origin, Verdict
 from tests.support.outages import OutageWorld
 
 LOST, BACK = (f"Power Supply Status | Power Supply AC lost | {state}" for state in ("Asserted", "Deasserted"))
-UNIT_FAILED = "Power Unit Pwr Unit Status | Failure detected | Asserted"
+UNIT_FAILED = "Power Unit Main | Failure detected | Asserted"
 FAILED = "Power Supply PS{} Status | Failure detected | Asserted"
 SUPPLY = "Power Supply / Converter"
 
@@ -22,8 +22,8 @@ def verdict_of(*events: tuple[float, str]) -> Verdict:
 @pytest.mark.parametrize(
     ("events", "cause", "confirmed"),
     [
-        ([(0, UNIT_FAILED), (1, LOST), (696, "Power Unit #0x01 | AC lost | Asserted")], Cause.POWER_LOSS, True),
-        ([(0, UNIT_FAILED), (696, "Power Unit #0x01 | AC lost | Asserted")], Cause.POWER_LOSS, False),
+        ([(0, UNIT_FAILED), (1, LOST), (740, "Power Unit #0x01 | AC lost | Asserted")], Cause.POWER_LOSS, True),
+        ([(0, UNIT_FAILED), (740, "Power Unit #0x01 | AC lost | Asserted")], Cause.POWER_LOSS, False),
         ([(0, UNIT_FAILED)], Cause.HARDWARE_FAULT, True),
         ([(0, "System Power Supply: Input Power Loss or Unplugged Power Cord")], Cause.POWER_LOSS, True),
         ([(0, "Server Critical Fault (Input Power Loss, PS1, PS2)")], Cause.POWER_LOSS, True),
@@ -32,7 +32,7 @@ def verdict_of(*events: tuple[float, str]) -> Verdict:
         ([(0, FAILED.format(1)), (0, FAILED.format(2))], Cause.POWER_LOSS, False),
         ([(1, "CPU 1 machine check error detected.")], Cause.HARDWARE_FAULT, True),
         ([(0, "Memory #0x10 | Transition to Non-recoverable | Asserted")], Cause.HARDWARE_FAULT, True),
-        ([(0, "Memory | Uncorrectable ECC (@DIMMA1(CPU1)) | Asserted")], Cause.HARDWARE_FAULT, True),
+        ([(0, "Memory | Uncorrectable ECC (@DIMMF2(CPU2)) | Asserted")], Cause.HARDWARE_FAULT, True),
         ([(0, LOST), (2, BACK)], Cause.POWER_LOSS, True),
         ([(-50, LOST), (-42, BACK), (0, LOST)], Cause.POWER_LOSS, True),
         ([(100, FAILED.format(1)), (100, "Power Supply PS1 Status | Power Supply AC lost")], Cause.UNKNOWN, False),
@@ -86,7 +86,7 @@ def test_a_slower_source_does_not_shift_the_clock_of_the_bmc() -> None:
         ({"sensor_type": SUPPLY, "entry_code": "Assert", "message_id": "0xF3FFFF"}, Condition.INPUT_LOST),
         ({"sensor_type": SUPPLY, "entry_code": "Redundancy Lost", "message_id": "0x01FFFF"}, Condition.OTHER),
         ({"sensor_type": SUPPLY, "entry_code": "Assert", "message_id": "0x0B01FFFF"}, Condition.OTHER),
-        ({"sensor_type": "Processor", "entry_code": "Assert", "message_id": "07a60140"}, Condition.HARDWARE_FAULT),
+        ({"sensor_type": "Processor", "entry_code": "Assert", "message_id": "07a60000"}, Condition.HARDWARE_FAULT),
         ({"sensor_type": "Processor", "entry_code": "Assert", "message_id": "0x07FFFF"}, Condition.OTHER),
         ({"sensor_type": "Temperature", "entry_code": "Upper Non-recoverable - going high"}, Condition.HARDWARE_FAULT),
         ({"sensor_type": "Watchdog", "message_id": "0x6FC104FF"}, Condition.WATCHDOG),

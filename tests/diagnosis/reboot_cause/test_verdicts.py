@@ -88,7 +88,7 @@ def test_open_ssh_session_is_shown_but_not_reported_as_the_reboot_requester() ->
             [(-67, "kernel", "igb 0000:01:00.0 eno1: igb: eno1 NIC Link is Down"), LINK_DOWN, NO_QUORUM, EXPIRED],
             "carrier",
         ),
-        ([(-70, "kernel", "e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang:"), NO_QUORUM, EXPIRED], "card hung"),
+        ([(-70, "kernel", "e1000e 0000:0b:00.0 eno1: Detected Hardware Unit Hang:"), NO_QUORUM, EXPIRED], "card hung"),
         ([(-70, "corosync", "  [TOTEM ] Retransmit List: 1a 1b"), NO_QUORUM, EXPIRED], "packet loss"),
         ([(-61, "corosync", "[MAIN  ] Corosync main process was not scheduled for 9 ms"), NO_QUORUM, EXPIRED], "CPU"),
         ([(-60, "corosync", "  [MAIN  ] Corosync Cluster Engine exiting normally"), EXPIRED], "corosync stopped"),
@@ -163,7 +163,7 @@ def test_a_shutdown_that_never_finishes_is_not_clean() -> None:
     ],
 )
 def test_a_pstore_record_counts_for_the_boot_that_wrote_it(when: float, lines: list[str], cause: Cause) -> None:
-    record = (f"<0>[ 246.08835{number}] {line}" for number, line in enumerate(lines))
+    record = (f"<0>[ 917.40261{number}] {line}" for number, line in enumerate(lines))
 
     assert rebooted().with_pstore_record(when, "Panic#1 Part1", *record).verdict().cause is cause
 

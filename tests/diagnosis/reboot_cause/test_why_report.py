@@ -89,7 +89,7 @@ def test_node_why_timeline_merges_all_sources_by_clock_corrected_time() -> None:
     world["pve02"].clock, world["pve01"].clock = 500.0, -90.0
     world.reboot().with_peer_log().with_bmc_events((3, "Watchdog2 #0x03 | Hard reset | Asserted"), ahead=7200)
     # The node's own clock dates the record, and is also the reference for its BMC.
-    world.with_pstore_record(502, "<0>[ 246.088355] Kernel panic - not syncing: Fatal exception")
+    world.with_pstore_record(502, "<0>[ 917.402610] Kernel panic - not syncing: Fatal exception")
 
     report = world.why()
 

@@ -339,7 +339,7 @@ def test_plans_and_forecasts_state_that_huge_pages_were_not_checked(world, run, 
     [("migration aborted", 5, True), ("OK", 5, False), ("migration aborted", 900, False)],
 )
 def test_an_ha_migration_that_keeps_failing_is_reported_with_its_cause(world, run, last_status, age, loops) -> None:
-    """https://github.com/TAPPaaS/TAPPaaS/issues/146"""
+    """A leftover cloud-init volume on the target makes each attempt fail, and HA keeps trying."""
     world.shared.confs[world.place(103)] += "ide2: local-zfs:vm-103-cloudinit,media=cdrom\n"
     world.pools.volume("pve01", "vm-103-cloudinit")
     for number, status in enumerate((last_status, *["migration aborted"] * 3)):
@@ -353,7 +353,6 @@ def test_an_ha_migration_that_keeps_failing_is_reported_with_its_cause(world, ru
 
 
 def test_a_linked_clone_is_replicated_only_after_its_template(world, run) -> None:
-    """https://github.com/pimox/pimox7/issues/176"""
     world.vm(120, "pve02", "scsi0: local-zfs:base-900-disk-0/vm-120-disk-0,size=4G\n")
     world.pools.volume("pve02", "base-900-disk-0")
     world.pools.volumes["pve02"]["rpool/data/base-900-disk-0"].snapshots.append(("__base__", 7, 900))
@@ -368,7 +367,6 @@ def test_a_linked_clone_is_replicated_only_after_its_template(world, run) -> Non
 
 
 def test_a_backup_that_cannot_read_its_temporary_directory_is_led_to_tmpdir(world, run) -> None:
-    """https://github.com/ayufan/pve-patches/issues/32"""
     world.backup_jobs["nightly"] = "all 1;storage pbs"
     world.backup_task("pve02", 102, "tar: /mnt/pve/nas/dump/x.tmp: Cannot open: Permission denied; exit code 2")
 

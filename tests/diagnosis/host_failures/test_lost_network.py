@@ -1,7 +1,6 @@
-"""Public reports of a host that lost its network, rebuilt in the formats of ip and ifupdown2.
+"""A host that has lost its network, in the formats of ip and ifupdown2.
 
-pvefleet cannot name a fault beyond the NIC, such as the provider's unreachable gateway in
-openfoodfacts-infrastructure, docs/reports/2024-08-03-ovh-reverse-proxy-ip-lost.md.
+pvefleet cannot name a fault beyond the NIC, such as an unreachable gateway.
 """
 
 from __future__ import annotations
@@ -12,29 +11,22 @@ from tests.support.host_network import BRIDGED, DOWN, NO_CARRIER, link, network_
 from tests.support.in_memory.world import World
 
 
-@pytest.mark.parametrize(
-    "new_name",
-    [
-        pytest.param("enp3s0", id="hexie.dev/bridge-with-no-slave"),
-        pytest.param("enp5s0", id="dev.to/futhgar/pcie-device-passthrough-nic-name-instability-and-mac-pinning-4di7"),
-    ],
-)
+@pytest.mark.parametrize("new_name", ["enp64s0", "enp66s0"])
 def test_finding_for_a_renamed_bridge_port_names_the_unused_nic(new_name: str) -> None:
     world = World()
     world.ct(100, "pve01", "net0: name=eth0,bridge=vmbr0\n", status="running")
     bridge, _, second = usual_links()
     guest_port = link("veth100i0", kind="veth", master="vmbr0")
-    set_network(world, BRIDGED.replace("eno1", "enp4s0"), bridge, second, guest_port, link(new_name, flags=DOWN))
+    set_network(world, BRIDGED.replace("eno1", "enp65s0"), bridge, second, guest_port, link(new_name, flags=DOWN))
 
     (finding,) = network_findings(world)
 
-    assert finding.message == "vmbr0 on pve01 has no connection to the network: enp4s0 does not exist"
+    assert finding.message == "vmbr0 on pve01 has no connection to the network: enp65s0 does not exist"
     assert f"unused NIC: {new_name} (bc:24:11:00:00:01), which is down" in finding.evidence
     assert finding.affected == ("100",)
 
 
 def test_bad_network_plug_is_reported_as_a_bridge_port_without_carrier() -> None:
-    """dougiteixeira/proxmoxve#169. The report has no command output, so a lost carrier is assumed."""
     world = World()
     set_network(world, BRIDGED, *usual_links(NO_CARRIER))
 

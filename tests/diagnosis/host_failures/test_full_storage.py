@@ -1,4 +1,4 @@
-"""Public reports of full storages, reproduced with the output of such a node. The sizes are examples."""
+"""Full storages, root disks and backup servers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from tests.support.in_memory.world import World
 
 
 def test_a_pool_full_of_snapshots_is_named_with_its_guests() -> None:
-    """openfoodfacts/openfoodfacts-infrastructure, docs/reports/2021-12-22-preprod-crash.md."""
     world = World()
     world.vm(200, "pve01", "scsi0: local-zfs:vm-200-disk-0\n", status="running")
     world["pve01"].overrides["statistics"] = statistics(world["pve01"], {"local-zfs": (900 * GIB, 900 * GIB)})
@@ -20,7 +19,6 @@ def test_a_pool_full_of_snapshots_is_named_with_its_guests() -> None:
 
 
 def test_a_full_root_pool_is_named_while_pvestatd_publishes_nothing() -> None:
-    """openfoodfacts/openfoodfacts-infrastructure, docs/reports/2024-03-17-ovh1-down.md."""
     world = World()
     world["pve01"].overrides |= {"root-disk": root_disk(total=9 * GIB, free=0), "statistics": (0, "", "")}
     (finding,) = status_report(world.facts(*STATUS_SECTIONS, GUEST_CONFIGS)).findings
@@ -28,7 +26,7 @@ def test_a_full_root_pool_is_named_while_pvestatd_publishes_nothing() -> None:
 
 
 def test_status_reports_a_full_backup_server_datastore() -> None:
-    """homeiac/home, docs/runbooks/pbs-disk-full-vm-crash-rca.md. The VM's frozen file systems are not detected."""
+    """File systems that a failed backup has left frozen in a VM are not detected."""
     world = World()
     for node in world.nodes.values():
         node.overrides["replication-storages"] = (0, "pbs: backups\n\tserver 192.0.2.9\n\tdatastore main\n", "")

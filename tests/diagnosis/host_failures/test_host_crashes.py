@@ -1,7 +1,6 @@
-"""Public reports of a host that crashes, freezes or dies, and the verdicts of ``node.why``.
+"""A host that crashes, freezes or dies, and the verdicts of ``node.why``.
 
-The causes of jiangcuo/pxvirt#115 (no log), osm-fr/infrastructure#465 (dead hardware) and #610 (ping, but no SSH) cannot
-be named unless a BMC has logged them.
+The cause of a crash without a log, or of dead hardware, cannot be named unless a BMC has logged it.
 """
 
 from __future__ import annotations
@@ -12,11 +11,11 @@ from tests.support.outages import OutageWorld
 
 
 def test_node_why_reports_a_kernel_oops_as_a_panic() -> None:
-    """blakeblackshear/frigate#3652. The lines were published from a remote log; here they reach the journal."""
+    """The oops has reached the journal."""
     lines = (
-        "BUG: unable to handle page fault for address: ffffffffbff8a2a0",
-        "Oops: 0010 [#1] PREEMPT SMP NOPTI",
-        "RIP: 0010:0xffffffffbff8a2a0",
+        "BUG: unable to handle page fault for address: ffff9d41c7e35018",
+        "Oops: 0002 [#1] SMP PTI",
+        "RIP: 0010:labcard_poll+0x5c/0x1e0 [labcard]",
     )
 
     verdict = OutageWorld().reboot([(0, "kernel", line) for line in lines]).verdict()
@@ -26,20 +25,20 @@ def test_node_why_reports_a_kernel_oops_as_a_panic() -> None:
 
 
 def test_node_why_reports_an_unknown_cause_for_a_hard_lockup_without_a_log() -> None:
-    """peteftw.com/~pete/2026/05/ryzen-watchdog.html: the host froze until its power button was held."""
+    """The host is frozen until it is powered off by hand."""
     verdict = OutageWorld().reboot(back=3000).verdict()
 
     assert verdict.cause is Cause.UNKNOWN
     assert any("hardlockup_panic" in advice.text for advice in verdict.advice)
 
 
-def test_node_why_reports_an_unknown_cause_for_an_unlogged_pcie_reset() -> None:
-    """dnim.dev/blog/gpu-passthrough-host-reboot: the journal stopped, and the host was back a minute later."""
+def test_node_why_reports_an_unknown_cause_for_an_unlogged_reset() -> None:
+    """The journal ends without a message, and the host is back a minute later."""
     assert OutageWorld().reboot(back=60).verdict().cause is Cause.UNKNOWN
 
 
 def test_node_why_reports_a_member_without_ssh_as_unreachable_and_not_as_down() -> None:
-    """osm-fr/infrastructure#279: ping and corosync answer, SSH does not. The cause is not named."""
+    """Corosync answers, but SSH does not. The cause is not named."""
     world = OutageWorld()
     world["pve02"].unreachable = UnreachableReason.NO_BANNER
 

@@ -1,9 +1,6 @@
-"""Public reports of power failures, and the verdicts of ``node.why``.
+"""Power failures, and the verdicts of ``node.why``.
 
-The reports quote few log lines, so the lines here are those that the programs print in such a case.
-
-The cause in blog.tazlab.net/posts/blackout-test-power-loss-resurrection cannot be named: the host stayed off, and left
-no record.
+The cause cannot be named for a host that stays off and has left no record.
 """
 
 from __future__ import annotations
@@ -12,18 +9,17 @@ from pvefleet.diagnosis.reboot_cause.report import Cause
 from tests.support.outages import OutageWorld
 
 
-def test_a_power_outage_is_named_although_the_bmc_clock_is_three_hours_ahead() -> None:
-    """ViktorBarzin/infra, docs/post-mortems/2026-07-18-sofia-power-outage-unclean-shutdown.md."""
+def test_a_power_outage_is_named_although_the_bmc_clock_is_five_hours_ahead() -> None:
     lost = (20, "Power Supply Status | Power Supply AC lost | Asserted")
 
-    report = OutageWorld().reboot(back=3000).with_bmc_events(lost, ahead=3 * 3600).why()
+    report = OutageWorld().reboot(back=3000).with_bmc_events(lost, ahead=5 * 3600).why()
 
     assert (report.boots[0].verdict.cause, report.boots[0].verdict.confirmed) == (Cause.POWER_LOSS, True)
-    assert report.notes == ("the clock of the BMC is 3h ahead; its times are corrected",)
+    assert report.notes == ("the clock of the BMC is 5h ahead; its times are corrected",)
 
 
 def test_node_why_names_the_ups_monitor_as_the_requester_of_a_shutdown() -> None:
-    """gitea.goattw.net/tommy/homelab-configs, runbooks/phase5-incident-log.md, INC-005."""
+    """Power has returned before the monitor shuts the host down."""
     lines = [
         (-70, "nut-monitor", "UPS ups@localhost on battery"),
         (-55, "nut-monitor", "UPS ups@localhost on line power"),
@@ -38,7 +34,7 @@ def test_node_why_names_the_ups_monitor_as_the_requester_of_a_shutdown() -> None
 
 
 def test_all_nodes_stopping_at_once_points_to_a_shared_cause_without_naming_it() -> None:
-    """etheriontech.com/posts/proxmox-power-outage-lessons, without a BMC."""
+    """The nodes have no BMC."""
     world = OutageWorld()
     for name in world.nodes:
         world.reboot(node=name, back=600)
@@ -50,8 +46,8 @@ def test_all_nodes_stopping_at_once_points_to_a_shared_cause_without_naming_it()
 
 
 def test_power_loss_of_a_single_host_without_a_bmc_has_an_unknown_cause() -> None:
-    """virtualrealityalliance.com/memory/handoffs/finn-power-loss-2026-04-30. Its author later withdrew "power loss"."""
-    world = OutageWorld().reboot([(0, "kernel", 'audit: apparmor="DENIED" operation="sendmsg"')], back=1809)
+    """The last message in the journal has nothing to do with the outage."""
+    world = OutageWorld().reboot([(0, "kernel", 'audit: apparmor="DENIED" operation="mount"')], back=2400)
     world.ct(101, "pve02", "onboot: 1\n")
 
     report = world.why()

@@ -1,4 +1,4 @@
-"""A public report of a thin pool that has run out of metadata space."""
+"""A thin pool that has run out of metadata space."""
 
 from __future__ import annotations
 
@@ -7,11 +7,10 @@ from tests.support.disk_faults import disk_findings, host_with_disks, set_thin_p
 
 
 def test_full_thin_pool_metadata_is_reported_although_data_space_is_free() -> None:
-    """yuhongwei380/Promox-docs#11: VMs had I/O errors. The names are the report's; the data usage is assumed."""
     world = host_with_disks()
     set_thin_pool_usage(world, data=61, metadata=100, mode="ro")
     (finding,) = disk_findings(world)
 
-    assert finding.message == "thin pool vm-data/vm-data on pve01 has run out of metadata space"
+    assert finding.message == "thin pool vm-ssd/fast-pool on pve01 has run out of metadata space"
     assert finding.evidence == ("data 61.0%, metadata 100.0%, mode ro", "guests at risk: 101 (storage thin)")
-    assert finding.commands == (f"{PROGRAM} runbook.show thin-pool-full --set node=pve01 --set pool=vm-data/vm-data",)
+    assert finding.commands == (f"{PROGRAM} runbook.show thin-pool-full --set node=pve01 --set pool=vm-ssd/fast-pool",)

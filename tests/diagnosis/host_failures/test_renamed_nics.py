@@ -1,4 +1,4 @@
-"""An upgrade renames a NIC, as in osm-fr/infrastructure#167. The NIC names in these tests are examples."""
+"""An upgrade renames a NIC."""
 
 from __future__ import annotations
 

@@ -1,8 +1,6 @@
-"""Public reports of an e1000e NIC that hangs.
+"""An e1000e NIC that hangs.
 
-Sources: smrtguy-io.pages.dev/thoughts/2026/e1000e-hardware-hang, and portfolio-aaf.pages.dev/homelab-highlights for the
-message. The finding needs a node that can still be read: through a second NIC, on its console, or after the NIC's
-reset.
+The finding needs a node that can still be read: through a second NIC, on its console, or after the NIC's reset.
 """
 
 from __future__ import annotations
@@ -21,12 +19,12 @@ def test_a_hanging_e1000e_card_is_named_with_its_guests_and_the_workaround() -> 
         for name, master in masters.items()
     ]
     world["pve01"].overrides["interfaces"] = (0, json.dumps(links), "")
-    set_kernel_log(world, *((age, E1000E_HANG) for age in range(9 * 3600, 0, -2)))
+    set_kernel_log(world, *((age, E1000E_HANG) for age in range(5 * 3600, 0, -2)))
     (finding,) = kernel_findings(world)
 
     assert finding.message == "network card eno1 of pve01 stopped transmitting"
     assert finding.evidence == (
-        "at least 25 times, last 2s ago: e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang",
+        "at least 25 times, last 2s ago: e1000e 0000:0b:00.0 eno1: Detected Hardware Unit Hang",
         "guests at risk: 100",
     )
     assert finding.commands == ("ethtool -K eno1 tso off gso off",)
