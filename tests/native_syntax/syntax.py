@@ -9,7 +9,7 @@ from pathlib import Path
 
 RELEASES = {"8.4": "8.4.0", "9.0": "9.0.3", "9.1": "9.1.1", "9.2": "9.2.11"}
 """The version of pve-manager that represents each release of the table."""
-_TABLE = Path(__file__).parents[1] / "fixtures/verdicts/syntax/commands.txt"
+_TABLE = Path(__file__).with_name("used_commands.txt")
 _PROGRAMS = "ha-manager|pct|pveceph|pvecm|pvenode|pvesh|pvesm|pvesr|pveum|qm|qmrestore|vzdump"
 _CALL = re.compile(rf"(?<![\w./@=-])(?=((?:{_PROGRAMS}) (?:\$\([^()]*\)|[^;|&()`\n])*))")
 _HAS_SUBCOMMAND = re.compile(r"qmrestore |vzdump |\S+ (?!qemu-server |lxc |crm-command \$)[a-z][\w-]*( |$)")
@@ -21,10 +21,15 @@ _PVESH_OPTIONS = {"human-readable", "noborder", "noheader", "noproxy", "output-f
 @cache
 def _options_by_command(release: str) -> dict[str, set[str]]:
     table: dict[str, set[str]] = {}
-    for releases, command, options in (line.split("|") for line in _TABLE.read_text().splitlines()):
-        if release in releases.split():
-            table.setdefault(command.strip(), set()).update(options.split())
+    for line in filter(None, _COMMENT.sub("", _TABLE.read_text()).splitlines()):
+        command, _, options = line.partition(":")
+        for name in _names_in_release([command], release):
+            table[name] = _names_in_release(options.split(), release)
     return table
+
+
+def _names_in_release(entries: list[str], release: str) -> set[str]:
+    return {name for name, _, since in (entry.partition("@") for entry in entries) if since <= release}
 
 
 def native_calls(text: str) -> Iterator[str]:
@@ -37,14 +42,14 @@ def native_calls(text: str) -> Iterator[str]:
 
 @cache
 def syntax_error(call: str, release: str) -> str:
-    """Return what *release* does not know in *call*, or an empty string."""
+    """Return the part of *call* that the table does not list for *release*, or an empty string."""
     words = call.split()
     options = _api_options(words, release) if words[0] == "pvesh" else _cli_options(words, release)
     if options is None:
-        return "unknown command"
+        return f"{_TABLE.name} lacks the command"
     names = (match[1] for word in words if (match := re.match(r"--?([a-z][\w-]*)", word)))
     unknown = [name for name in names if options.isdisjoint((name, re.sub(r"[0-9]+$", "[n]", name)))]
-    return f"unknown option {unknown[0]}" if unknown else ""
+    return f"{_TABLE.name} lacks the option {unknown[0]}" if unknown else ""
 
 
 def _cli_options(words: list[str], release: str) -> set[str] | None:
