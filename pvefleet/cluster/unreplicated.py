@@ -35,6 +35,7 @@ _CHECK_BEFORE_POWER_ON = (
 _CHECK_FAILBACK = pvefleet_step(
     "check that HA would not move the guests back", "pvefleet cluster.status", condition="Before you power {subject} on"
 )
+_WAIT_FOR_RUN = pvefleet_step("The last run fails within about two minutes", f"{PROGRAM} cluster.status --watch 10")
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,8 +164,8 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
     if not guests:
         return ()
     keep_out = manual_step(f"Keep {node} out of the cluster until its unreplicated data is protected")
-    if _is_disabling_enough(guests) and _is_ha_known(facts):
-        return keep_out, _disable_step(guests)
+    if _is_ha_known(facts) and (step := _step_without_runbook(guests)):
+        return keep_out, step
     runbook = f"{PROGRAM} runbook.run lost-node --set node={quote(node)}"
     return keep_out, pvefleet_step("Suspend replication and HA failback with the runbook", runbook)
 
@@ -179,18 +180,20 @@ def rejoin_refusals(facts: ClusterFacts, node: str) -> Iterator[Finding]:
         yield UNREPLICATED_DATA.finding(vmid, message, [overwrite_cause(guest)], fix=fix)
 
 
-def _is_disabling_enough(guests: Sequence[DisplacedGuest]) -> bool:
-    return not any(guest.moved_by_ha or guest.running for guest in guests)
-
-
 def disable_command(jobs: Iterable[str]) -> str:
     """Return the command that keeps the *jobs* from overwriting the data on a failed node."""
     return f"{PROGRAM} replication.disable {','.join(jobs)}"
 
 
-def _disable_step(guests: Sequence[DisplacedGuest]) -> NextStep:
-    jobs = [guest.job.id for guest in guests]
-    return pvefleet_step(f"Disable job {jobs[0]}" if len(jobs) == 1 else "Disable the jobs", disable_command(jobs))
+def _step_without_runbook(guests: Sequence[DisplacedGuest]) -> NextStep | None:
+    """Return the next step that protects the data of *guests*; None if only the runbook can, because HA would move one.
+
+    An enabled job is disabled whether or not it is running, so that the advice does not change with each retry.
+    """
+    if any(not (guest.job.disabled or guest.moved_by_ha) for guest in guests):
+        jobs = [guest.job.id for guest in guests if not guest.job.disabled]
+        return pvefleet_step(f"Disable job {jobs[0]}" if len(jobs) == 1 else "Disable the jobs", disable_command(jobs))
+    return None if any(guest.moved_by_ha for guest in guests) else _WAIT_FOR_RUN
 
 
 def protection_fix(facts: ClusterFacts, node: str) -> Fix:
@@ -203,14 +206,29 @@ def protection_fix(facts: ClusterFacts, node: str) -> Fix:
     guests = endangered_by_power_on(facts).get(node, ())
     if not any(guest.confirmed for guest in guests):
         return _CHECK_BEFORE_POWER_ON if is_power_on_unchecked(facts, node) else ()
-    if not _is_disabling_enough(guests):
+    step = _step_without_runbook(guests)
+    if step is None:
         return POWER_ON_OVERWRITES_DATA.fix
+    if step is _WAIT_FOR_RUN:
+        return manual_step("Keep {subject} powered off until the running replication has ended"), step
+    if any(guest.moved_by_ha for guest in guests):
+        keep_off, runbook = POWER_ON_OVERWRITES_DATA.fix
+        return keep_off, step, replace(runbook, text="Then suspend the HA failback with the runbook")
+    until = "are disabled and no longer running" if any(guest.running for guest in guests) else "are disabled"
     return (
-        manual_step("Keep {subject} powered off until the jobs are disabled"),
-        _disable_step(guests),
+        manual_step(f"Keep {{subject}} powered off until the jobs {until}"),
+        step,
         *(() if _is_ha_known(facts) else (_CHECK_FAILBACK,)),
         replace(POWER_ON_OVERWRITES_DATA.fix[-1], text="follow the whole recovery", condition="Alternatively"),
     )
+
+
+def begins_with_protection(fix: Fix) -> bool:
+    """Check that the first command of *fix* keeps the return of a failed node from overwriting its data."""
+    first = next((step for step in fix if step.command), None)
+    if first is None:
+        return False
+    return first.task == "replication.disable" or first.arguments[:2] == ("runbook.run", "lost-node")
 
 
 def is_power_on_unchecked(facts: ClusterFacts, node: str) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import dropwhile
@@ -13,8 +13,9 @@ from pvefleet.cluster.advice.cautions import with_caution
 from pvefleet.cluster.advice.prerequisites import with_prerequisite
 from pvefleet.cluster.runs.report import PlannedStep, PlanReport
 from pvefleet.cluster.unread_sources import findings_until_unread, plan_timeout_findings
+from pvefleet.cluster.unreplicated import begins_with_protection, power_on_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
-from pvefleet.core.advice import Fix, next_steps, suggest, with_safe_end
+from pvefleet.core.advice import Fix, next_steps, remark, suggest, with_safe_end
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -274,6 +275,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         report = replace(report, next_command=explain or procedure.traits.status_command)
         hint = hint or write_checks.fix_for_rejected_writes(facts)
         report = _with_advice(report, report.blocking_findings or (excluding if premise is None else ()), hint)
+        report = _with_protection_last(report, facts, procedure.special_hosts.presumed_down)
     elif hint:
         report = _with_advice(report, (), hint)
     return Planned(procedure, facts, premise, lanes, report, transient, optional, missing_reads)
@@ -300,6 +302,16 @@ def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> 
     if step is None or not step.command:
         return replace(report, advice=advice)
     return replace(report, advice=advice, next_command=f"on {step.node}: {step.command}" if step.node else step.command)
+
+
+def _with_protection_last(report: PlanReport, facts: ClusterFacts, down: Collection[str]) -> PlanReport:
+    """End a refused rescue with the command that protects the data on the nodes that are *down*, if one is needed."""
+    fixes = (finding.advice for finding in power_on_findings(facts) if finding.subject in down) if down else ()
+    steps = next_steps(next(iter(fixes), ()))
+    if begins_with_protection(steps):
+        return replace(report, advice=(*report.advice, *steps), next_command=steps[-1].command)
+    # Only a running job is left, which no command ends.
+    return replace(report, advice=(*(remark(step.text) for step in steps[:1]), *report.advice))
 
 
 def planned_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[PlannedStep, ...]:

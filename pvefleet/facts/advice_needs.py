@@ -140,7 +140,7 @@ REPAIR_MIGRATION = AdviceNeed(
 )
 REPAIR_BACKUP = AdviceNeed((LOCAL_VOLUMES, VOLUMES, ZFS), _has_a_failed_backup)
 REPAIR_STORAGE = AdviceNeed((STORAGE_ERRORS, BACKUP_JOBS), _has_an_offline_storage)
-POWER_ON_NODE = AdviceNeed((REPLICATION, HA, BLACK_BOX), _is_a_node_missing)
+POWER_ON_NODE = AdviceNeed((REPLICATION, HA, BLACK_BOX, GUEST_CONFIGS), _is_a_node_missing)
 SALVAGE_DATA = AdviceNeed((GUEST_CONFIGS, ZFS, HA, HELD_GUESTS), lambda facts: bool(unsynced_replicas(facts)))
 START_UNLOCKED_GUEST = AdviceNeed((GUESTS, HELD_GUESTS), _has_a_lock_without_task)
 CONFIRM_OWED_GUEST = AdviceNeed((GUEST_CONFIGS, TASK_HISTORY), _may_owe_a_guest)

@@ -49,6 +49,7 @@ from pvefleet.failover.decide import FailoverOptions, cluster_time, decide_failo
 from pvefleet.failover.decision import Decision, Relocated
 from pvefleet.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.failover.migration_targets import waiting_target_findings
+from pvefleet.failover.refusal import refusal_advice
 from pvefleet.failover.start_steps import health_step, start_steps
 from pvefleet.failover.starts import start_notes
 from pvefleet.failover.takeover_steps import (
@@ -207,7 +208,7 @@ class Failover(Procedure[Premise]):
             raise Refused(f"no quorate node reports when {self.wish.lost} left the corosync membership")
         decision = self._decide(facts)
         if not decision.going:
-            hint = tuple(from_backup.restore_advice(facts, self.wish, decision.without_replica))
+            hint = refusal_advice(facts, self.wish, decision)
             raise Refused(f"no guest of {self.wish.lost} can be failed over", hint=hint)
         # Drop the details that only the plan shows. Free memory and the time change with every poll.
         going = tuple(replace(guest, rejected=(), risks=(), lost_at_most=None) for guest in decision.going)

@@ -20,7 +20,7 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas import unsalvaged
-from pvefleet.cluster.replicas.model import ReplicationView, effective_target, replication_view
+from pvefleet.cluster.replicas.model import ReplicationView, effective_target, replication_view, template_vmids
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.unreplicated import disable_command, displaced_guests
 from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
@@ -71,6 +71,7 @@ class RescuedGuest:
         by_failover: ``guest.failover`` or ``guest.restore`` has moved the guest, so *home* was confirmed down then.
         enabled_job: the job that would overwrite the guest's old data when *home* returns; empty if there is none.
         is_optional: HA has recovered the guest on shared storage, and the cluster is healthy without a failback.
+        is_home_down: *home* is not a member yet.
     """
 
     vmid: int
@@ -80,6 +81,12 @@ class RescuedGuest:
     by_failover: bool = False
     enabled_job: str = ""
     is_optional: bool = False
+    is_home_down: bool = True
+
+    @property
+    def is_endangered(self) -> bool:
+        """Whether the return of *home* would overwrite the guest's old data."""
+        return self.is_home_down and bool(self.enabled_job)
 
 
 @cached_per_facts
@@ -100,8 +107,9 @@ def rescued_guests(facts: ClusterFacts) -> Mapping[int, RescuedGuest]:
         stage = _stage_after_move(facts, vmid, home, is_recorded=vmid in recorded)
         job = unsalvaged.job_to(view, vmid, home)
         enabled_job = job.id if job and not job.disabled else ""
+        is_home_down = not _is_member(facts, home)
         found[vmid] = RescuedGuest(
-            vmid, home, view.node_of(vmid), stage, vmid in recorded, enabled_job, vmid in optional
+            vmid, home, view.node_of(vmid), stage, vmid in recorded, enabled_job, vmid in optional, is_home_down
         )
     found |= {guest.vmid: guest for guest in _guests_on_dead_nodes(facts, view)}
     return dict(sorted(found.items()))
@@ -115,9 +123,10 @@ def _dead_nodes(facts: ClusterFacts) -> list[str]:
 def _guests_on_dead_nodes(facts: ClusterFacts, view: ReplicationView) -> Iterator[RescuedGuest]:
     confirmed = {proof.node for proof in facts.proofs if proof.suffices}
     for node in _dead_nodes(facts):
+        staying = _ha_guests(facts) | template_vmids(facts)
         stage = Stage.OFF if node in confirmed else Stage.DOWN
         for vmid in view.guests.or_else(()):
-            if view.node_of(vmid) == node and vmid not in _ha_guests(facts):
+            if view.node_of(vmid) == node and vmid not in staying:
                 yield RescuedGuest(vmid, node, node, stage)
 
 
@@ -233,12 +242,12 @@ def _unsalvaged(facts: ClusterFacts) -> frozenset[tuple[int, str]]:
 def next_command(guests: Collection[RescuedGuest]) -> str:
     """Return the most urgent command for *guests*, or an empty string if there are none.
 
-    Starts come first, then the jobs that the node's return would run. All data is saved before the first failback.
+    The jobs that the node's return would run come first, then the starts. All data is saved before the first failback.
     """
-    if moved := [guest.vmid for guest in guests if guest.stage is Stage.MOVED]:
-        return f"{PROGRAM} guest.start {selector_for(moved)}"
-    if jobs := [guest.enabled_job for guest in guests if guest.stage is Stage.RUNNING and guest.enabled_job]:
+    if jobs := [guest.enabled_job for guest in guests if guest.is_endangered]:
         return disable_command(jobs)
+    if moved := [guest.vmid for guest in guests if guest.stage is Stage.MOVED]:
+        return start_command(moved)
     for stages, command in (
         ((Stage.DOWN, Stage.OFF), failover_command),
         ((Stage.BACK,), salvage_command),
@@ -248,6 +257,11 @@ def next_command(guests: Collection[RescuedGuest]) -> str:
             return command(home)
     # Only the status knows whether the node may be powered on.
     return f"{PROGRAM} cluster.status" if guests else ""
+
+
+def start_command(vmids: Collection[int]) -> str:
+    """Return the command that starts the guests that were moved."""
+    return f"{PROGRAM} guest.start {selector_for(list(vmids))}"
 
 
 def moved_guests(facts: ClusterFacts, home: str = "") -> list[RescuedGuest]:
@@ -261,7 +275,7 @@ def rescue_advice(facts: ClusterFacts, home: str = "") -> Fix:
     guests = moved_guests(facts, home)
     if not guests:
         return ()
-    if any(guest.stage is Stage.RUNNING and guest.enabled_job for guest in guests):
+    if any(guest.is_endangered for guest in guests):
         # Nothing may suggest that the node can be brought back yet.
         caution = remark("keep the failed node powered off until replication to it is disabled")
         return caution, suggest(next_command(guests))

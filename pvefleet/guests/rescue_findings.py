@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster.replicas.model import effective_target, replication_view
+from pvefleet.cluster.unreplicated import begins_with_protection, protection_fix
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -21,7 +22,7 @@ from pvefleet.findings.rescue import (
     salvage_command,
 )
 from pvefleet.guests.old_volumes import old_volumes
-from pvefleet.guests.rescue import RescuedGuest, Stage, moved_guests, next_command, rescued_guests
+from pvefleet.guests.rescue import RescuedGuest, Stage, moved_guests, rescued_guests, start_command
 from pvefleet.guests.steps.gates import format_vmids
 
 
@@ -75,12 +76,13 @@ def with_way_back(facts: ClusterFacts, finding: Finding, *, vmid: int, node: str
 
 
 def with_start_first(facts: ClusterFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
-    """Begin the advice for a dead node with the start of the guests that have left it but are still down."""
+    """Add the start of the guests that have left a dead node to its advice. Only the protection of data comes first."""
     for finding in findings:
         guests = moved_guests(facts, finding.subject) if finding.code == NODE_DOWN else []
-        if waiting := [guest for guest in guests if guest.stage is Stage.MOVED]:
+        if waiting := [guest.vmid for guest in guests if guest.stage is Stage.MOVED]:
             condition = "Unless they should stay off"
-            start = pvefleet_step("start the guests that were moved", next_command(waiting), condition=condition)
-            yield finding.with_advice((start, *finding.advice))
+            start = pvefleet_step("start the guests that were moved", start_command(waiting), condition=condition)
+            position = len(protection_fix(facts, finding.subject)) if begins_with_protection(finding.advice) else 0
+            yield finding.with_advice((*finding.advice[:position], start, *finding.advice[position:]))
         else:
             yield finding

@@ -23,4 +23,4 @@ def test_status_reports_the_pending_import_and_the_unreplicated_data(tmp_path: P
 
     assert [finding.code for finding in report.findings] == ["NOD-E-0001", "GST-E-0048", "REP-W-0027"]
     first_command = next(step for step in report.findings[0].advice if step.command)
-    assert first_command.arguments == ("runbook.run", "lost-node", "--set", "node=pve03")
+    assert first_command.arguments == ("replication.disable", "100-0")

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pvefleet.cluster.unreplicated import begins_with_protection
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.findings import guests, ha, held_guests, links, node, quorum, replication
+from pvefleet.findings import guests, ha, held_guests, jobs, links, node, quorum, replication
 from pvefleet.findings.catalogue import kind_by_code
 
 _SYMPTOMS = frozenset(
@@ -20,6 +21,14 @@ _SYMPTOMS = frozenset(
 """The generic fix of these kinds repairs no fault. It reads a log, waits, retries, or ends an intended state."""
 
 _CRITICAL_HA_PREFIX = "HAV-E-"
+_IMMINENT_LOSSES = frozenset({guests.IMPORT_PENDING, jobs.REPLICATION_OVERWRITES_DATA})
+"""Proxmox VE destroys this data by itself, at any moment."""
+_ALREADY_DIVERGING = frozenset({quorum.SPLIT_BRAIN, guests.RUNS_ON_SEVERAL_NODES})
+"""These faults are damaging data already, so nothing goes before them."""
+
+
+def _protects_data(finding: Finding) -> bool:
+    return finding.code in _IMMINENT_LOSSES or begins_with_protection(finding.advice)
 
 
 def is_symptom(finding: Finding) -> bool:
@@ -36,6 +45,7 @@ def _refers_to_ha_status(finding: Finding) -> bool:
 def causes_first(findings: Sequence[Finding]) -> list[Finding]:
     """Return *findings* in the order in which their fixes are advised. Notes ask for no action, so they come last.
 
+    A fix that protects data comes first, because any other fix may be refused or may take long.
     A symptom gives way to a finding with a cause that has the same severity or the same subject.
     A dead node that is left to HA gives way to a critical HA finding, which says why its guests are still down.
     The steps that are done are left out.
@@ -48,10 +58,13 @@ def causes_first(findings: Sequence[Finding]) -> list[Finding]:
     # A held guest may wait for a decision, which must not keep another guest off.
     has_start = any(finding.code == held_guests.START_OWED for finding in problems)
     of_holds = {finding.advice for finding in problems if has_start and finding.code == held_guests.GUESTS_HELD}
+    is_diverging = any(finding.code in _ALREADY_DIVERGING for finding in problems)
 
     def position(finding: Finding) -> int:
         if finding.severity is Severity.INFO:
             return 3
+        if _protects_data(finding) and not is_diverging:
+            return -1
         if finding in left_to_ha:
             return 2
         if finding.advice in of_holds:

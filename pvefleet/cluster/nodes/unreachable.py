@@ -9,7 +9,8 @@ from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.network.isolation import isolated_observers, with_reconnection_as_fix
-from pvefleet.cluster.unreplicated import protection_fix
+from pvefleet.cluster.replicas.model import template_vmids
+from pvefleet.cluster.unreplicated import begins_with_protection, protection_fix
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import NodeError, ProcessingFailure, Unreachable, UnreachableReason
 from pvefleet.core.finding import Finding
@@ -183,24 +184,33 @@ def _node_down_fix(facts: ClusterFacts, membership: Membership, node: NodeFacts,
     protection = protection_fix(facts, node.name)
     # A node that returns to a cluster with lowered votes may overwrite /etc/pve.
     must_stay_off = bool(protection) or _is_quorum_forced(facts, membership)
+    vmids = vmids - template_vmids(facts)
     if not vmids:
         return _empty_node_fix(protection, must_stay_off=must_stay_off)
+    recovery = _recovery_fix(facts, node.name, vmids, must_stay_off=must_stay_off)
+    # The protection takes seconds and cannot wait, whereas the recovery may be refused or may never end.
+    if begins_with_protection(protection):
+        return *protection, *recovery, FIND_CAUSE
+    return *recovery, *protection, FIND_CAUSE
 
+
+def _recovery_fix(facts: ClusterFacts, node: str, vmids: set[int], *, must_stay_off: bool) -> Fix:
+    """Return the steps that get the guests *vmids* of a dead node running again."""
     # The failover checks for signs of life, and asks whether the node is off.
-    recovered_by_ha = _recovered_by_ha(facts)
+    recovered_by_ha = vmids_recovered_by_ha(facts)
     if recovered_by_ha is None:
-        return _FAIL_OVER_WITHOUT_HA, *protection, FIND_CAUSE
+        return (_FAIL_OVER_WITHOUT_HA,)
     if vmids <= recovered_by_ha:
-        return *_ha_recovery_fix(facts, node.name), *protection, FIND_CAUSE
+        return _ha_recovery_fix(facts, node)
     # HA may recover a guest while the node boots, and replication would then overwrite the guest's old volumes.
     has_ha_guests = not vmids.isdisjoint(recovered_by_ha)
     if must_stay_off or has_ha_guests:
-        return FAIL_OVER, *protection, FIND_CAUSE
-    return FAIL_OVER, _POWER_ON_NOW, FIND_CAUSE
+        return (FAIL_OVER,)
+    return FAIL_OVER, _POWER_ON_NOW
 
 
 def _empty_node_fix(protection: Fix, *, must_stay_off: bool) -> Fix:
-    """Return the fix for a node that is down and owns no guest. *protection* keeps its unreplicated data."""
+    """Return the fix for a node that is down and has no guest to recover. *protection* keeps its unreplicated data."""
     if protection:
         return *protection, FIND_CAUSE, _REMOVE
     if must_stay_off:
@@ -222,7 +232,7 @@ def _is_recovery_under_way(facts: ClusterFacts, node: str) -> bool:
     return bool(ha.manager and not ha.manager.disarm) and age is not None and age <= _HA_RECOVERY_SECONDS
 
 
-def _recovered_by_ha(facts: ClusterFacts) -> set[int] | None:
+def vmids_recovered_by_ha(facts: ClusterFacts) -> set[int] | None:
     """Return the guests that HA recovers when their node fails, or None if the HA resources were not read.
 
     HA recovers nothing while it is disarmed. It leaves a resource that is disabled, frozen or in error where it is.

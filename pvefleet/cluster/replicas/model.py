@@ -266,3 +266,8 @@ def _by_dataset(held: tuple[HeldSnapshot, ...]) -> Mapping[str, frozenset[str]]:
     for snapshot in held:
         found[snapshot.dataset].append(snapshot.name)
     return {dataset: frozenset(names) for dataset, names in found.items()}
+
+
+def template_vmids(facts: ClusterFacts) -> frozenset[int]:
+    """Return the guests that are known to be templates. Neither a failover nor HA moves them."""
+    return frozenset(vmid for vmid, conf in replication_view(facts).configs.items() if conf.get("template") == "1")
