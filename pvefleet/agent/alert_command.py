@@ -6,7 +6,7 @@ It writes only the agent's own files, takes no lease, and needs neither quorum n
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import ceil
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, Undelivered, UsageError
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.journal_copies import KnownRun, read_runs
 from pvefleet.facts.advice_needs import CONFIRM_OWED_GUEST, FIND_OLD_VOLUMES, SALVAGE_DATA
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE, WAIVERS_FILE, Channel
 from pvefleet.facts.backup.backups import CACHED_BACKUP_LIST
@@ -118,6 +119,7 @@ def _decide_and_share(check: _Check) -> Decision | None:
     fleet, responding = check.fleet, [node.name for node in check.facts.responding_nodes]
     for _ in range(_ATTEMPTS):
         shared = read_shared_state(fleet, responding, check.side)
+        is_data_watched = any(entry.data for entry in shared.state.tracked.values())
         snapshot = take_snapshot(
             check.facts,
             check.report,
@@ -125,6 +127,7 @@ def _decide_and_share(check: _Check) -> Decision | None:
             at=fleet.environment.clock(),
             announcements=shared.announcements,
             runbooks=shared.runbooks,
+            runs=_known_runs(fleet, responding) if is_data_watched else (),
         )
         decision = decide(shared.state, snapshot, shared.outboxes)
         if decision.state is shared.state:
@@ -133,6 +136,14 @@ def _decide_and_share(check: _Check) -> Decision | None:
         if (stored := write_shared_state(fleet, shared, decision.state, schedules)) is not False:
             return decision if stored else None
     return None
+
+
+def _known_runs(fleet: Fleet, responding: Sequence[str]) -> Sequence[KnownRun]:
+    # A check of a healthy cluster does not pay for loading the engine.
+    from pvefleet.app.change import run_context_for
+
+    context = run_context_for(fleet)
+    return read_runs(replace(context, nodes={name: context.nodes[name] for name in responding})).runs
 
 
 def _schedules(check: _Check, names: Sequence[str], next_check: float) -> Mapping[str, Message]:

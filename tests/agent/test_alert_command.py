@@ -187,4 +187,4 @@ def test_alert_reports_the_unreplicated_data_of_a_returned_node_until_it_is_gone
     for name in ("pve01", "pve02", "pve03"):
         cluster.check(name, 1000)
 
-    assert [state for _, state, code in cluster.alerts() if code == "FOV-W-0020"] == ["firing", "resolved"]
+    assert [state for _, state, code in cluster.alerts() if code == "FOV-W-0020"] == ["firing", "unknown"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from math import inf
 
@@ -16,6 +16,7 @@ from pvefleet.agent.alerts.causes import (
     is_logged_after,
     is_unknown_given,
 )
+from pvefleet.agent.alerts.data_fate import Fate, data_of_older_alert, ending, loss_finding, watch
 from pvefleet.agent.alerts.event import AlertEvent, EventState, abridged
 from pvefleet.agent.alerts.snapshot import Snapshot
 from pvefleet.agent.alerts.state import AlertState, InFlight, Tracked
@@ -72,7 +73,8 @@ def decide(state: AlertState, snapshot: Snapshot, outboxes: Mapping[str, bool]) 
         if key in tracked and not is_quiet and _has_spread(tracked[key], located, elapsed):
             spreading.append(key)
         tracked[key] = _present(tracked.get(key, Tracked(located)), located, snapshot, elapsed, is_quiet=is_quiet)
-    events = list(_resolve(tracked, snapshot))
+    tracked = {key: _with_data(entry, snapshot, elapsed) for key, entry in tracked.items()}
+    events = [*_report_losses(tracked, present.keys(), snapshot), *_resolve(tracked, snapshot)]
     waiting = [key for key in present if _is_waiting(tracked[key], tracked)]
     if not snapshot.is_booting:
         due = [key for key in waiting if _seconds_until_firing(tracked[key]) <= 0]
@@ -186,20 +188,57 @@ def _seconds_until_firing(entry: Tracked) -> float:
 
 
 def _seconds_until_resolved(entry: Tracked) -> float:
-    if entry.absent_for is None:
+    if entry.absent_for is None or any(data.fate is Fate.ENDANGERED for data in entry.data):
         return inf
     return (_ABSENCE_IF_FLAPPING if entry.is_flapping else _ABSENCE) - entry.absent_for
 
 
 def _is_worth_keeping(entry: Tracked) -> bool:
-    return entry.present_for is not None or (entry.sent > 0 and entry.resolved_for < _FORGOTTEN_AFTER)
+    if entry.present_for is not None or any(data.fate is Fate.ENDANGERED for data in entry.data):
+        return True
+    return entry.sent > 0 and entry.resolved_for < _FORGOTTEN_AFTER
+
+
+def _with_data(entry: Tracked, snapshot: Snapshot, elapsed: float) -> Tracked:
+    finding = entry.located.finding
+    watched = watch(entry.data, finding, snapshot.data, snapshot.nodes, elapsed)
+    if entry.is_firing and not watched:
+        watched = watch(data_of_older_alert(finding, snapshot.data), finding, snapshot.data, snapshot.nodes, elapsed)
+    if not entry.is_firing:
+        # No alert has to be ended, so only a loss is of interest.
+        watched = tuple(data for data in watched if data.fate in (Fate.ENDANGERED, Fate.LOST))
+    return replace(entry, data=watched)
+
+
+def _report_losses(tracked: dict[str, Tracked], present: Collection[str], snapshot: Snapshot) -> Iterator[AlertEvent]:
+    """Yield a message for each alert whose data was overwritten, and for a loss that came before any alert."""
+    reported: set[tuple[int, str]] = set()
+    for key, entry in sorted(tracked.items(), key=lambda item: not item[1].is_firing):
+        lost = [data for data in entry.data if data.fate is Fate.LOST]
+        if not lost:
+            continue
+        if entry.is_firing and key not in present:
+            tracked[key] = _ended(entry)
+        else:
+            remaining = tuple(data for data in entry.data if data not in lost)
+            tracked[key] = replace(entry, sent=entry.sent + 2, resolved_for=0.0, data=remaining)
+        if news := [data for data in lost if entry.is_firing or data.place not in reported]:
+            reported.update(data.place for data in news)
+            yield _event(EventState.LOST, entry, snapshot, finding=loss_finding(entry.located.finding, news))
 
 
 def _resolve(tracked: dict[str, Tracked], snapshot: Snapshot) -> Iterator[AlertEvent]:
     for key, entry in list(tracked.items()):
         if _seconds_until_resolved(entry) <= 0:
-            tracked[key] = replace(entry, sent=entry.sent + 1, present_for=None, absent_for=None, resolved_for=0.0)
-            yield _event(EventState.RESOLVED, entry, snapshot)
+            tracked[key] = _ended(entry)
+            state, finding = ending(entry.located, entry.data, snapshot.data)
+            yield _event(state, entry, snapshot, finding=finding)
+
+
+def _ended(entry: Tracked) -> Tracked:
+    """Return the entry after its last message. Data that may still be overwritten stays watched."""
+    data = tuple(data for data in entry.data if data.fate is Fate.ENDANGERED)
+    return replace(entry, sent=entry.sent + 1, present_for=None, absent_for=None, resolved_for=0.0, data=data)
 
 
 def _fire(
@@ -241,10 +280,19 @@ def _related(
     return related
 
 
-def _event(state: EventState, entry: Tracked, snapshot: Snapshot, related: Sequence[Finding] = ()) -> AlertEvent:
-    brief = tuple(replace(finding, evidence=()) for finding in related[:_MAX_ITEMS])
+def _event(
+    state: EventState,
+    entry: Tracked,
+    snapshot: Snapshot,
+    related: Sequence[Finding] = (),
+    *,
+    finding: Finding | None = None,
+) -> AlertEvent:
+    brief = tuple(replace(other, evidence=()) for other in related[:_MAX_ITEMS])
     since = min(entry.since, snapshot.at)
-    return AlertEvent(state, snapshot.cluster, snapshot.observer, snapshot.at, entry.located.finding, since, brief)
+    return AlertEvent(
+        state, snapshot.cluster, snapshot.observer, snapshot.at, finding or entry.located.finding, since, brief
+    )
 
 
 def _hand_over(

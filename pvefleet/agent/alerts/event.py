@@ -29,6 +29,10 @@ class EventState(StrEnum):
 
     FIRING = "firing"
     RESOLVED = "resolved"
+    LOST = "lost"
+    """The data that the alert was about has been overwritten or destroyed."""
+    UNKNOWN = "unknown"
+    """The finding about endangered data has disappeared, but neither a rescue nor a loss was observed."""
     TEST = "test"
 
 
@@ -99,7 +103,7 @@ def abridged(evidence: Sequence[str], max_lines: int) -> tuple[str, ...]:
 def _message(event: AlertEvent, evidence_lines: int) -> str:
     finding, related = event.finding, event.related[:_MAX_ITEMS]
     lines = [f"{finding.code}, reported by {event.node} at {_timestamp(event.at)}".removeprefix(", ")]
-    if event.state is EventState.FIRING:
+    if event.state not in (EventState.RESOLVED, EventState.TEST):
         lines += [f"  {_shorten(line, _MAX_EVIDENCE_LINE)}" for line in abridged(finding.evidence, evidence_lines)]
         vmids = {name for listed in (finding, *related) for name in listed.affected if name.isdecimal()}
         if not vmids <= set(re.findall(r"\w+", " ".join((finding.message, *lines)))):

@@ -17,10 +17,16 @@ from pvefleet.agent.alerts.settings import Mail, WebhookFormat
 from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import one_line
 
-_GOTIFY_PRIORITIES = {Severity.CRITICAL: 8, EventState.RESOLVED: 2}
+_GOTIFY_PRIORITIES = {Severity.CRITICAL: 8, EventState.LOST: 8, EventState.RESOLVED: 2}
 _GOTIFY_PRIORITY = 5
 """Gotify's Android app plays a sound from priority 4, and shows a pop-up from 8."""
-_TEAMS_COLORS = {Severity.CRITICAL: "attention", Severity.WARNING: "warning", EventState.RESOLVED: "good"}
+_TEAMS_COLORS = {
+    Severity.CRITICAL: "attention",
+    Severity.WARNING: "warning",
+    EventState.RESOLVED: "good",
+    EventState.LOST: "attention",
+    EventState.UNKNOWN: "warning",
+}
 
 
 def webhook_body(document: Mapping[str, Any], body_format: WebhookFormat, chat_id: str = "") -> Mapping[str, Any]:

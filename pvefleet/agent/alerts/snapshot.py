@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import permutations
 
 from pvefleet.agent.alerts.causes import Located
+from pvefleet.agent.alerts.data_observation import DataObservation, observe_data
 from pvefleet.agent.alerts.run_silence import AnnouncementCopy, expected_now, is_expected, with_run_liveness
 from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
 from pvefleet.cluster.ceph_health import osd_hosts
@@ -14,6 +15,7 @@ from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.host_health.hung_mounts import hung_storages, suspected_storages
+from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, observations_at, observations_in
@@ -52,6 +54,7 @@ class Snapshot:
         is_quorate: whether some responding node is quorate.
         is_booting: whether the observer has just booted and has not found a quorum yet.
         has_open_run: whether a run holds a lease.
+        data: the state of the volumes, which shows what has become of endangered data.
     """
 
     cluster: str
@@ -66,6 +69,7 @@ class Snapshot:
     is_quorate: bool
     is_booting: bool = False
     has_open_run: bool = False
+    data: DataObservation = field(default_factory=DataObservation)
 
     def gaps_for(self, code: str) -> frozenset[Gap]:
         """Return the unread sources of the finding *code*. An area without known sources depends on all of them."""
@@ -81,8 +85,12 @@ def take_snapshot(
     announcements: Sequence[AnnouncementCopy] = (),
     runbooks: Sequence[RunbookCopy] = (),
     raised: Sequence[Finding] = (),
+    runs: Sequence[KnownRun] = (),
 ) -> Snapshot:
-    """Return the snapshot of a check. *raised* are further findings that become alerts whatever their severity."""
+    """Return the snapshot of a check. *raised* are further findings that become alerts whatever their severity.
+
+    *runs* are needed only while endangered data is watched.
+    """
     locate = _Locator(facts)
     checked = with_run_liveness(facts, report.findings, announcements)
     open_ = [locate(finding) for finding in checked if finding.severity is not Severity.INFO]
@@ -106,6 +114,7 @@ def take_snapshot(
         is_quorate=quorate,
         is_booting=not quorate and any(node.name == observer and _has_just_booted(node) for node in facts.nodes),
         has_open_run=has_open_run,
+        data=observe_data(facts, (located.finding for located in (*open_, *waived)), runs),
     )
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from pvefleet.agent.alerts.causes import Located
+from pvefleet.agent.alerts.data_fate import WatchedData
 from pvefleet.agent.alerts.event import AlertEvent
 from pvefleet.agent.alerts.snapshot import Gap
 from pvefleet.engine.codec import decode, encode
@@ -29,6 +30,7 @@ class Tracked:
         resolved_for: the time since the last "resolved" message.
         is_flapping: the alert fired again soon after it was resolved.
         covered_by: the key of the alert whose message has listed this finding.
+        data: the unreplicated data that the finding is about. It is watched even if no message has been sent.
     """
 
     located: Located
@@ -42,6 +44,7 @@ class Tracked:
     resolved_for: float = 0.0
     is_flapping: bool = False
     covered_by: str = ""
+    data: tuple[WatchedData, ...] = ()
 
     @property
     def is_firing(self) -> bool:

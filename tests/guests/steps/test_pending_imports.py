@@ -98,6 +98,7 @@ def test_migration_is_blocked_only_by_an_import_without_a_sender(pid: int, age: 
 
 
 def test_the_agent_alerts_about_a_pending_import_until_the_import_has_ended(world: World) -> None:
+    world.add_disks(100)
     watcher = Watcher(world)
     watcher.settle()
 
@@ -105,4 +106,4 @@ def test_the_agent_alerts_about_a_pending_import_until_the_import_has_ended(worl
     assert watcher.settle() == [("firing", IMPORT_PENDING, "100")]
 
     world["pve01"].processes.clear()
-    assert watcher.settle() == [("resolved", IMPORT_PENDING, "100")]
+    assert watcher.settle() == [("unknown", IMPORT_PENDING, "100")]
