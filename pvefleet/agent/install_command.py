@@ -4,7 +4,8 @@ These commands are not runs: they need neither quorum nor the other nodes, and w
 completes the remaining work.
 
 ``node.install`` also copies the alert settings, the waivers and the objectives. A workstation without alerts.toml
-removes nothing: a node keeps each item that this workstation does not have.
+removes none of them: a node keeps each item that this workstation does not have. The names of the standbys always
+follow hosts.toml.
 """
 
 from __future__ import annotations
@@ -36,12 +37,14 @@ from pvefleet.facts.agent.alerts import (
     OBJECTIVES_FILE,
     REMOVE_METRICS,
     SETTINGS_FILE,
+    STANDBYS_FILE,
     WAIVERS_FILE,
     Channel,
 )
 from pvefleet.facts.agent.black_box import KEY_COMMENT_PREFIX
 from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.known_standbys import known_standbys
 from pvefleet.fleet.objectives import objectives_of
 from pvefleet.fleet.toml_file import toml_text
 from pvefleet.status.waivers_command import load_waivers
@@ -221,6 +224,7 @@ class AgentConfiguration:
     waivers: str | None = field(default=None, repr=False)
     waiver_count: int = 0
     objectives: Mapping[str, float | str] | None = None
+    standbys: tuple[str, ...] | None = None
 
 
 def read_configuration(fleet: Fleet, *, plan: bool) -> AgentConfiguration:
@@ -233,7 +237,9 @@ def read_configuration(fleet: Fleet, *, plan: bool) -> AgentConfiguration:
     waivers = load_waivers(waivers_file, required=False)
     text = toml_text(waivers_file) if waivers_file.exists() else "" if alerts else None
     objectives = objectives_of(fleet.policy)
-    return AgentConfiguration(alerts, text, len(waivers), objectives if objectives or alerts else None)
+    return AgentConfiguration(
+        alerts, text, len(waivers), objectives if objectives or alerts else None, known_standbys(fleet)
+    )
 
 
 def describe_configuration(configuration: AgentConfiguration, installed: str, *, others_alert: bool) -> str:
@@ -252,6 +258,8 @@ def describe_configuration(configuration: AgentConfiguration, installed: str, *,
         parts.append(count(configuration.waiver_count, "waiver"))
     if configuration.objectives:
         parts.append(f"objectives: {', '.join(configuration.objectives)}")
+    if configuration.standbys:
+        parts.append(f"standbys: {', '.join(configuration.standbys)}")
     return "; ".join(parts)
 
 
@@ -262,6 +270,9 @@ def copy_configuration(node: Node, configuration: AgentConfiguration, *, timeout
         lines.append(_put(WAIVERS_FILE, configuration.waivers))
     if configuration.objectives is not None:
         lines.append(_put(OBJECTIVES_FILE, json.dumps(configuration.objectives) + "\n"))
+    if configuration.standbys is not None:
+        names = " ".join(configuration.standbys)
+        lines.append(_put(STANDBYS_FILE, f"{names}\n") if names else f"rm -f {STANDBYS_FILE}")
     if (alerts := configuration.alerts) and alerts.channels:
         settings = serialize_settings(alerts).decode()
         history = " ".join(f"{ALERTS_DIRECTORY}/{name}.{suffix}" for name in Channel for suffix in ("status", "retry"))

@@ -62,6 +62,11 @@ def _start(fleet: Fleet) -> PlanReport | RunReport:
     start = cluster_command.pending_start(fleet, known, facts)
     if not (ready := start_readiness.is_ready(facts, start)).met:
         raise Refused(ready.why)
+    if unreadable := [name for name in start.standbys if name not in fleet.standby_names]:
+        raise Refused(
+            f"the standby {unreadable[0]} may have taken over guests, and the agent has no hosts.toml to check that; "
+            "run cluster.start on your workstation"
+        )
     if interrupted:
         clean_run(fleet, interrupted, _OPTIONS, ended=True)
     cluster_command.close_shutdown(fleet, *recorded, _OPTIONS)

@@ -33,6 +33,7 @@ from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.known_standbys import known_standbys
 from pvefleet.node_power.command import node_power
 from pvefleet.views.present import present_note
 
@@ -63,7 +64,9 @@ def shutdown(fleet: Fleet, *, stop_rest: bool, auto_start: bool = False) -> Shut
     _require_whole_cluster(fleet, "cluster.shutdown", "node.shutdown")
     nodes = tuple(entry.name for entry in fleet.entries)
     here = fleet.environment.hostname()
-    return ShutdownCluster(nodes, stop_rest=stop_rest, here=here, key=_key(fleet), auto_start=auto_start)
+    return ShutdownCluster(
+        nodes, stop_rest=stop_rest, here=here, key=_key(fleet), auto_start=auto_start, standbys=known_standbys(fleet)
+    )
 
 
 def start(fleet: Fleet, minutes: str, options: ChangeOptions, *, discard: bool = False) -> PlanReport | RunReport:
@@ -147,6 +150,10 @@ def _require_whole_cluster(fleet: Fleet, task: str, single: str) -> None:
         )
 
 
+class _ShutdownOptions(Excerpt):
+    standbys: tuple[str, ...] = ()
+
+
 class _EmergencyPremise(Excerpt):
     hostnames: Mapping[str, str]
 
@@ -191,6 +198,7 @@ def start_from_shutdown(last: RecordedShutdown | None, key: str) -> StartCluster
         kept_off=tuple(guest.vmid for guest in before.kept_off),
         key=key,
         boots=before.boots,
+        standbys=run.options_as(_ShutdownOptions).standbys,
     )
 
 

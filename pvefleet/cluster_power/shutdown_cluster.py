@@ -126,6 +126,7 @@ class ShutdownCluster(Procedure[Premise]):
         here: the name of the host that pvefleet runs on.
         key: distinguishes this run's tasks from those of other runs.
         auto_start: ask the agent to run ``cluster.start`` once the cluster is back.
+        standbys: the clusters that may take over the guests. ``cluster.start`` must check them.
     """
 
     name: ClassVar[str] = "cluster.shutdown"
@@ -143,6 +144,7 @@ class ShutdownCluster(Procedure[Premise]):
     key: str = ""
     accepted: tuple[str, ...] = ()
     auto_start: bool = False
+    standbys: tuple[str, ...] = ()
 
     @property
     def summary(self) -> str:
@@ -169,6 +171,7 @@ class ShutdownCluster(Procedure[Premise]):
         first = f" (first the Ceph monitor nodes: {listed(monitors)})" if monitors else ""
         if outcome.applied and self.auto_start:
             yield remark(f"power on all nodes{first}; the agent then starts the cluster")
+            yield from shutdown_marker.standby_remarks(self.standbys)
         elif outcome.applied:
             text = f"to start the cluster again, power on the nodes{first} and run"
             yield pvefleet_step(text, self.traits.next_command)

@@ -10,7 +10,7 @@ from pvefleet.cluster.runs.last_shutdown import marked_shutdown, marker_of
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.cluster_power.cluster_checks import all_guests_running, all_nodes_respond
 from pvefleet.cluster_power.startup_order import ClusterGuest
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.release import VERSION
@@ -164,6 +164,14 @@ def _have_state(facts: ClusterFacts, *, nodes: Sequence[str], states: Sequence[S
         if marker is None or marker.state not in states or run not in ("", marker.run):
             return unmet(f"{MARKER_FILE} on {node.name} has not been written")
     return MET if responding else unmet("no node is reachable")
+
+
+def standby_remarks(standbys: Sequence[str]) -> Iterator[NextStep]:
+    """Yield what an automatic start needs, if the cluster has *standbys*."""
+    for name in standbys:
+        yield remark(
+            f"the agent starts no guest unless it can read the standby {name} through a hosts.toml on its node"
+        )
 
 
 def auto_start_findings(facts: ClusterFacts, *, blocking: bool = False) -> Iterator[Finding]:

@@ -123,6 +123,7 @@ class StartCluster(Procedure[Premise]):
             forget the guests that an earlier start has left out.
         unrecorded: the nodes that missed the shutdown, and for which it is unknown what was running.
         boots: each node's boot ID before the shutdown.
+        standbys: the standbys that the shutdown knew. This host's hosts.toml may lack them.
     """
 
     name: ClassVar[str] = "cluster.start"
@@ -145,6 +146,7 @@ class StartCluster(Procedure[Premise]):
     discard: bool = False
     unrecorded: tuple[str, ...] = ()
     boots: Mapping[str, str] = field(default_factory=dict)
+    standbys: tuple[str, ...] = ()
 
     @property
     def summary(self) -> str:
@@ -175,6 +177,7 @@ class StartCluster(Procedure[Premise]):
             ceph=earlier.ceph or self.ceph,
             kept_off=tuple(dict.fromkeys((*self.kept_off, *earlier.kept_off))),
             unrecorded=tuple(dict.fromkeys((*self.unrecorded, *earlier.unrecorded))),
+            standbys=tuple(dict.fromkeys((*self.standbys, *earlier.standbys))),
         )
 
     def further_reads(self, facts: ClusterFacts) -> Reads:
@@ -211,8 +214,8 @@ class StartCluster(Procedure[Premise]):
         # HA or a late node may start a guest that is left out.
         may_start = started | {vmid for vmid, why in left_out.items() if why.stays_owed}
         may_start |= started_by_armed_ha(facts) if self.arms else set()
-        # The agent cannot accept a risk.
-        yield from standby.start_findings(facts, may_start, unread_is_note=bool(self.requires_state))
+        yield from standby.start_findings(facts, may_start)
+        yield from standby.undeclared_findings(facts, self.standbys if may_start else ())
         yield from start_checks.data_findings(facts, started | {vmid for vmid, why in left_out.items() if why.code})
 
     @property

@@ -70,7 +70,7 @@ def start_reset(
         BLACK_BOX_FILES=(
             f"{black_box.FOLDER}/blackbox.zip {black_box.LAST_SEEN} {black_box.PEERS} {black_box.LAST_HEALTHY}"
         ),
-        ALERT_FILES=f"{alerts.ALERTS_DIRECTORY} {alerts.WAIVERS_FILE} {alerts.OBJECTIVES_FILE}",
+        ALERT_FILES=f"{alerts.ALERTS_DIRECTORY} {alerts.WAIVERS_FILE} {alerts.OBJECTIVES_FILE} {alerts.STANDBYS_FILE}",
         REFUSED=REFUSED,
     )
     argv = ("/bin/sh", "-c", script, "pvefleet-separate", ",".join(map(str, deletable_guests)), *storages)

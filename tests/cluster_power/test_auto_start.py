@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.agent import install_command
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.cluster_power import auto_start_command, cluster_command, shutdown_marker
 from pvefleet.cluster_power.emergency import record
+from pvefleet.cluster_power.emergency.command import emergency_request
 from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
@@ -21,7 +23,9 @@ from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import FORMAT, Entry, Header, run_state
 from pvefleet.facts.agent.black_box import LastGuest, LastSeen
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS
+from pvefleet.fleet import known_standbys
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.local import LocalNode
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
@@ -38,6 +42,8 @@ from tests.support.staged_fleet import StageEnvironment, fleet_for_stage
 
 YES = ChangeOptions(yes=True)
 UPTIME = 600.5
+ONBOOT = {104: "pve03"}
+"""The guest that Proxmox VE starts when its node boots."""
 
 
 class _Environment(StageEnvironment):
@@ -395,3 +401,54 @@ def test_cluster_start_plan_keeps_an_active_backup_lock_and_reports_a_long_offli
     assert [row.guest for row in planned.guests] == [104, 110]
     assert [(finding.code, finding.subject) for finding in planned.findings] == [("SIT-I-0006", "pve02")]
     assert "unlock" not in [step.id for step in planned.steps]
+
+
+def shut_down_with_a_standby(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shut down from a workstation whose hosts.toml declares the standby dr, and power the nodes on again."""
+    fleet = host(stage)
+    with monkeypatch.context() as patch:
+        patch.setattr(Fleet, "standby_names", ("dr",))
+        procedure = cluster_command.shutdown(fleet, stop_rest=False, auto_start=True)
+    run_change(fleet, procedure, replace(YES, confirm="lab", accept=("SIT-W-0021=tested",), quiet=True))
+    power_on(stage)
+
+
+def test_agent_starts_no_guest_if_it_does_not_know_how_to_reach_the_standby(
+    stage: Stage, wait_reason: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shut_down_with_a_standby(stage, monkeypatch)
+
+    assert "the standby dr may have taken over guests" in poll(stage)
+
+    assert (running_guests(stage), starts(stage)) == (ONBOOT, [])
+    assert "run cluster.start on your workstation" in wait_reason.read_text()
+    by_hand = cluster_command.start(host(stage, "pve01"), "0", ChangeOptions(plan=True))
+    assert by_hand.refusals == ("SBY-W-0014:dr",)
+
+
+def test_agent_keeps_waiting_while_a_declared_standby_cannot_be_read(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shut_down_with_a_standby(stage, monkeypatch)
+    monkeypatch.setattr(Fleet, "standby_names", ("dr",))
+
+    assert "SBY-W-0014" in poll(stage)
+
+    assert (running_guests(stage), starts(stage), agent_polls(stage, "pve01")) == (ONBOOT, [], True)
+
+
+def test_shutdown_on_a_node_records_the_standby_that_node_install_has_copied(
+    stage: Stage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in (install_command, known_standbys):
+        monkeypatch.setattr(module, "STANDBYS_FILE", str(tmp_path / "standbys"))
+
+    def install(*standbys: str) -> list[tuple[str, ...]]:
+        configuration = install_command.AgentConfiguration(standbys=standbys)
+        assert not install_command.copy_configuration(LocalNode("pve01"), configuration, timeout=60.0).exit
+        fleet = host(stage, "pve01")
+        emergency = emergency_request(fleet, emergency=True, deadline="300", auto_start=True).procedure
+        return [emergency.standbys, cluster_command.shutdown(fleet, stop_rest=False, auto_start=True).standbys]
+
+    assert install("dr") == [("dr",), ("dr",)]
+    assert install() == [(), ()]

@@ -36,6 +36,7 @@ from pvefleet.engine.run_report import build_run_report
 from pvefleet.engine.state_machine import Phase
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.known_standbys import known_standbys
 from pvefleet.views.present import present_plan
 from pvefleet.views.progress import progress
 
@@ -59,7 +60,7 @@ def emergency_request(fleet: Fleet, *, emergency: bool, deadline: str, auto_star
         hint = pvefleet_step("", f"{PROGRAM} node.shutdown {fleet.targets[0].name}", condition="for a single node")
         raise UsageError("cluster.shutdown applies to the whole cluster", hint=hint)
     nodes = tuple(entry.name for entry in fleet.entries)
-    procedure = EmergencyShutdown(nodes, int(deadline), auto_start, new_run_id(fleet))
+    procedure = EmergencyShutdown(nodes, int(deadline), auto_start, new_run_id(fleet), known_standbys(fleet))
     # The cap is for a script that calls the Python API after hours.
     used = min(_process_age(), _MAX_STARTUP_SECONDS, procedure.deadline / 4)
     return EmergencyRequest(procedure, fleet.environment.monotonic() - used + procedure.deadline)

@@ -100,6 +100,7 @@ class EmergencyShutdown(Procedure[Premise]):
     Attributes:
         nodes: all nodes in hosts.toml.
         run: the ID of the run, under which the nodes store their records.
+        standbys: the clusters that may take over the guests. ``cluster.start`` must check them.
     """
 
     name: ClassVar[str] = PROCEDURE
@@ -110,6 +111,7 @@ class EmergencyShutdown(Procedure[Premise]):
     deadline: int = 0
     auto_start: bool = False
     run: str = ""
+    standbys: tuple[str, ...] = ()
 
     @property
     def summary(self) -> str:
@@ -183,6 +185,7 @@ class EmergencyShutdown(Procedure[Premise]):
         if outcome.applied:
             automatic = "after power-on, the agent starts the cluster; to start it yourself, run"
             manual = "to start the cluster again, power on the nodes and run"
+            yield from shutdown_marker.standby_remarks(self.standbys if self.auto_start else ())
             yield pvefleet_step(automatic if self.auto_start else manual, self.traits.next_command)
         if outcome.incomplete:
             # A resume does not repeat a finished hand-over for a job that has died.

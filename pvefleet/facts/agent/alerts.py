@@ -25,6 +25,8 @@ REMOVE_METRICS = f'{{ [ ! -L {METRICS_LINK} ] || rm -f "$(readlink {METRICS_LINK
 """Shell text that deletes the agent's Prometheus file, which node exporter would otherwise serve forever."""
 WAIVERS_FILE = f"{FOLDER}/waivers.toml"
 OBJECTIVES_FILE = f"{FOLDER}/objectives.json"
+STANDBYS_FILE = f"{FOLDER}/standbys"
+"""The names of the cluster's standbys, on one line."""
 
 
 class Channel(StrEnum):

@@ -50,6 +50,7 @@ _CHOOSE_INSTANCE = (
         condition="If {home} keeps them",
     ),
 )
+_START_ELSEWHERE = manual_step("run cluster.start on a host whose hosts.toml declares {subject}", condition="Otherwise")
 _HOLD_UNTIL_RETURN = (_HOLD_ORIGINAL,)
 _RETURN = (
     remark("If that data is not needed, destroy the guests on {standby}"),
@@ -192,6 +193,14 @@ def unread_findings(facts: ClusterFacts, *, as_note: bool = False) -> Iterator[F
     kind = STANDBY_NOT_READ if as_note else STANDBY_NOT_CHECKED
     for name, reason in unread_standbys(facts).items():
         yield kind.finding(name, f"it is unknown whether the standby {name} has taken over guests: {reason}")
+
+
+def undeclared_findings(facts: ClusterFacts, names: Iterable[str]) -> Iterator[Finding]:
+    """Yield a risk for each of the standbys *names* that cannot be read, because hosts.toml does not declare it."""
+    for name in names:
+        if name not in facts.standbys:
+            message = f"it is unknown whether the standby {name} has taken over guests: no hosts.toml here declares it"
+            yield STANDBY_NOT_CHECKED.finding(name, message, fix=(STANDBY_NOT_CHECKED.fix[0], _START_ELSEWHERE))
 
 
 def start_findings(facts: ClusterFacts, vmids: Collection[int], *, unread_is_note: bool = False) -> Iterator[Finding]:
