@@ -25,6 +25,7 @@ from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.facts.agent.alerts import SETTINGS_FILE
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.runs.held_run import HAS_LEASE, VOID_LEASE
+from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 from pvefleet.node_runtime.revert_timer import FIRED
 from pvefleet.node_runtime.scripts import shell_script
 
@@ -223,7 +224,7 @@ def commands_script(parts: Sequence[StepCommands], *, nonce: str, before: Sequen
         lines.append(f'printf \'@%s %s %s\\n\' {nonce} {number} "$declined" >>"$dir/out"\n')
     if submissions:
         lines.append(queued_tasks.submit_script(submissions, nonce=nonce))
-    lines += ['[ -z "$results" ] || note "${results#?}"\n', 'cat "$dir/out"\n', "exit 0\n"]
+    lines += ['[ -z "$results" ] || note "${results#?}"\n', f'{WITHOUT_OPTIONS} "$dir/out"\n', "exit 0\n"]
     return "".join(lines)
 
 

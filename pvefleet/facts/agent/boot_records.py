@@ -10,6 +10,7 @@ from pvefleet.facts.agent.black_box import LAST_SEEN, LastSeen, parse_summary
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.task_logs import WITHOUT_ARGUMENTS
 
 _BOOTS, _HISTORY, _RECENT = "boot-records", "task-history", "recent-boot-tasks"
 _TASKS = "/var/log/pve/tasks"
@@ -31,7 +32,7 @@ cd {_TASKS} || exit 3
 if [ -e index.1 ]; then echo rotated; else echo complete; fi
 for file in index.1 index active; do
   [ -e "$file" ] || continue
-  tasks=$(cat "$file") || exit 3
+  tasks=$({WITHOUT_ARGUMENTS} "$file") || exit 3
   [ -z "$tasks" ] || printf '%s\\n' "$tasks"
 done
 """

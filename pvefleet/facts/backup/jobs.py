@@ -13,6 +13,7 @@ from pvefleet.facts.guests.configs import EXIT_IF_MISSING
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.sources import Answers, Source, read_once
+from pvefleet.facts.task_logs import WITHOUT_ARGUMENTS
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +145,7 @@ tasks=$(grep -ahE '^UPID:([^:]*:){{4}}vzdump:[^ ]* ([01] )?[0-9A-F]{{8}} .' "$@"
 tasks=$(printf '%s\\n' "$tasks" | sed 's/^\\([^ ]*\\) [01] /\\1 /' | sort -u -t : -k 5,5 -k 3,3 | tail -n {_MAX_TASKS})
 set -f
 set -- $(printf '%s\\n' "$tasks" | awk '{{ split($1, field, ":"); print substr(field[5], 8) "/" $1 }}')
-{{ printf '%s\\n' "$tasks"; grep -asHE '{_RESULT_LINES}' -- "$@"; }} | awk '{_LAST_ATTEMPTS}'
+{{ printf '%s\\n' "$tasks"; grep -asHE '{_RESULT_LINES}' -- "$@"; }} | {WITHOUT_ARGUMENTS} | awk '{_LAST_ATTEMPTS}'
 """
 
 _JOBS = Source("backup-jobs", _READ_JOBS, 3, needs_pmxcfs=True, quick=True)

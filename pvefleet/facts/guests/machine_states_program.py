@@ -17,7 +17,7 @@ from _socket import AF_UNIX, SOCK_NONBLOCK, SOCK_STREAM, socket
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Generator, Sequence
     from typing import Any, TypeVar
 
     T = TypeVar("T")
@@ -313,8 +313,11 @@ class Probe:
         guests = self.untouched_guests(first.started if first else self.booted) if has_joined or unit_is_down else ()
         return {"has_joined": has_joined, "guests": {vmid: self.config(kind, vmid) for kind, vmid in guests}}
 
-    def failure(self, kind: str, vmid: str, task: Task, log: object, status: str | None) -> Json:
+    def failure(self, kind: str, vmid: str, task: Task, log: Sequence[str], status: str | None) -> Json:
         """Return the record of one failed start."""
+        from pvefleet.facts.task_logs import without_options
+
+        status, log = status and without_options(status), [without_options(line) for line in log]
         record = {"vmid": int(vmid), "type": kind, "upid": task.upid, "status": status, "log": log}
         return record | {"config": self.config(kind, vmid)}
 

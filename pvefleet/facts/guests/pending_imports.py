@@ -13,6 +13,7 @@ from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.sources import Answers, Source
 
+IMPORT_COMMANDS = ("pvesm import", "zfs recv", "zfs receive", "zfs rollback", "zfs destroy")
 PROC_ASSIGNMENT = "proc=/proc\n"
 # Reading the command line of a stuck process can block, but reading its name cannot. grep's exit status is 2 whenever a
 # process has just ended, so grep proves that it has read the whole list by finding itself at the end.
@@ -24,15 +25,19 @@ list_processes() {{
     /proc/self/*) complete=yes ;;
     *:pvesm | *:zfs)
       directory=${{match%/*}}
-      printf '%s ' "${{directory##*/}}"
-      tr '\0\n' '  ' 2>/dev/null <"$directory/cmdline" || [ ! -e "$directory/cmdline" ] || return 1
-      echo ;;
+      command=$(tr '\0\n' '  ' 2>/dev/null <"$directory/cmdline") || [ ! -e "$directory/cmdline" ] || return 1
+      case $command in
+      {" | ".join(f"*'{name} '*" for name in IMPORT_COMMANDS)}) printf '%s %s\n' "${{directory##*/}}" "$command" ;;
+      esac ;;
     esac
   done
   [ -n "$complete" ]
 }}
 """
-"""Defines ``list_processes``, which prints the PID and the command line of each ``pvesm`` and ``zfs`` process."""
+"""Defines ``list_processes``, which prints the PID and the command line of each process that may belong to an import.
+
+Other calls of ``pvesm`` can have a password among their arguments.
+"""
 
 SOURCE = Source("pending-imports", f"{LIST_PROCESSES}list_processes", 3)
 

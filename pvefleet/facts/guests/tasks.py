@@ -11,11 +11,14 @@ from pvefleet.core import failure_reason
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 
 _NAME = "guest-task-logs"
 _FOLDER = "/var/log/pve/tasks"
 _TYPES = "(qm|vz)(start|stop|shutdown|reboot|rollback)|qmigrate|vzmigrate|startall|stopall|migrateall"
 _MAX_TASKS, _MAX_LOGS, _MAX_LOG_LINES, _MAX_ERROR_LINES = 200, 20, 40, 3
+_PROBLEM = re.compile(r"error|fail|unable|cannot|can't|could not|does not exist|no such", re.IGNORECASE)
+"""Only these lines of a log leave the node. The others include whatever a hook script prints."""
 
 # "active" lists the running tasks and the last 25 finished tasks. "index" lists finished tasks, the newest last.
 _READ = f"""\
@@ -25,20 +28,20 @@ set --
 for file in index.1 index active; do [ ! -e "$file" ] || set -- "$@" "$file"; done
 [ $# -gt 0 ] || exit 0
 tasks=$(grep -ahE '^UPID:([^:]*:){{4}}({_TYPES}):' "$@") || {{ [ $? = 1 ]; exit; }}
-tasks=$(printf '%s\\n' "$tasks" | tail -n {_MAX_TASKS})
+tasks=$(printf '%s\\n' "$tasks" | tail -n {_MAX_TASKS} | {WITHOUT_OPTIONS})
 printf '%s\\n' "$tasks"
 printf '%s\\n' "$tasks" | grep -avE '^[^ ]*( [01])?( [0-9A-F]{{8}} (OK|WARNINGS: [0-9]+))?$' | cut -d ' ' -f 1 |
   sort -t : -k 5,5 | uniq | tail -n {_MAX_LOGS} | while read -r upid; do
     start=${{upid#UPID:*:*:*:}} start=${{start%%:*}}
     echo "log $upid"
-    tail -n {_MAX_LOG_LINES} "${{start#???????}}/$upid" 2>/dev/null | awk '{{ print "| " $0 }}'
-  done
+    tail -n {_MAX_LOG_LINES} "${{start#???????}}/$upid" 2>/dev/null |
+      grep -aiE "{_PROBLEM.pattern}|kvm: " | awk '{{ print "| " $0 }}'
+  done | {WITHOUT_OPTIONS}
 """
 
 SOURCES = (Source(_NAME, _READ, 4),)
 
 _TIMESTAMP = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9:]{8} ")
-_PROBLEM = re.compile(r"error|fail|unable|cannot|can't|could not|does not exist|no such", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 
 WEB_DAEMONS = ("pvedaemon", "pveproxy", "pvestatd")
 SCHEDULER = "pvescheduler"
@@ -40,7 +41,8 @@ for unit; do
   unit=${{unit%.service}}
   [ ! -L "{_UNITS}/invocation:$unit.service" ] && [ $((stopped += 1)) -le {_MAX_UNITS} ] || continue
   echo "unit $unit"
-  journalctl -q --no-pager -b -u "$unit" -n {_MAX_LINES} -o short-unix || exit
+  lines=$(journalctl -q --no-pager -b -u "$unit" -n {_MAX_LINES} -o short-unix) || exit
+  printf '%s\\n' "$lines" | grep -a '^[0-9]' | {WITHOUT_OPTIONS}
 done
 """
 _ENTRY = re.compile(r"(\d{1,12}\.\d+) \S+ (\S+?)(?:\[\d+\])?: (.*)")

@@ -185,9 +185,12 @@ done </etc/default/pve-ha-manager
 """
 
 # The file lists the running tasks and at most 25 others. `read` hides errors, so cat confirms that it is empty.
+# The error of a failed task may quote a command line, and is not needed.
 _TASKS = """\
 text= line=
-{ while IFS= read -r line; do text="$text$line
+{ while IFS= read -r line; do
+  case $line in *" "*" "*" "*" "*) line="${line%" ${line#* * * }"} error" ;; esac
+  text="$text$line
 "; done </var/log/pve/tasks/active; } 2>/dev/null
 if [ -n "$text" ]; then printf %s "$text$line"; else cat /var/log/pve/tasks/active; fi
 """

@@ -15,6 +15,7 @@ from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.task_logs import OPTIONS_FOLLOW
 
 MIN_SILENT_SECONDS = 60
 _FOLDER = "/var/log/pve/tasks"
@@ -28,7 +29,7 @@ _SAMPLE_SECONDS = 2
 # QEMU does the work of a snapshot task, while the task's own process only waits. A task is left out if one of its
 # processes ends during the sample, which is progress.
 _SAMPLE = f"""\
-import json, os, sys, time
+import json, os, re, sys, time
 
 def read(path):
     try:
@@ -88,8 +89,8 @@ for upid, log, silent, pids, _ in tasks:
             [int(pid), read(f"/proc/{{pid}}/comm").strip(), read(f"/proc/{{pid}}/wchan")]
             for pid in pids if before[pid][0] == "D" and before[pid] == after[pid]
         ],
-        "last": "".join(lines[-1:])[:240],
-        "backup": "".join([line for line in lines if "Starting Backup of VM" in line][-1:])[:240],
+        "last": re.sub("({OPTIONS_FOLLOW}) .*", r"\\1 <redacted>", "".join(lines[-1:]))[:240],
+        "backup": "".join(re.findall("Starting Backup of VM [0-9]+", " ".join(lines))[-1:]),
     }}))
 """
 _READ = f"""\

@@ -11,6 +11,7 @@ from pvefleet.core import failure_reason
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 from pvefleet.node_runtime.scripts import shell_script
 
 FOLDER = "/var/lib/pvefleet/tasks"
@@ -63,7 +64,9 @@ class DetachedTask:
 
 
 _NAME = "detached-tasks"
-SOURCES = (Source(_NAME, shell_script(__package__, "detached.sh", TASKS=FOLDER, STAT=STAT, UNIT_PREFIX=UNIT), 4),)
+_SAID = f"said() {{ {WITHOUT_OPTIONS} -e 's/^/said /'; }}"
+_READ = shell_script(__package__, "detached.sh", _SAID, TASKS=FOLDER, STAT=STAT, UNIT_PREFIX=UNIT)
+SOURCES = (Source(_NAME, _READ, 4),)
 
 
 def parse_detached_tasks(answers: Answers) -> Seen[tuple[DetachedTask, ...]]:

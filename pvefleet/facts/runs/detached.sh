@@ -7,6 +7,8 @@
 # TASKS        the directory that holds one directory per task
 # STAT         the file in which a queued task has the /proc/PID/stat of its worker
 # UNIT_PREFIX  the start of the name of a task's unit
+#
+# Functions: said (prints log lines without the options and arguments that they quote)
 # shellcheck disable=SC1007 # "name= other=" assigns empty values.
 
 cd "$TASKS" 2>/dev/null || exit 0
@@ -34,7 +36,7 @@ for line in $(grep -Hs . */"$STAT"); do
   [ -d "$task" ] || continue
   printf 'task %s\nunit %s\n' "$task" "$unit"
   [ -z "$exit" ] || echo "exit $exit"
-  case $output in *"$newline"*) printf '%s\n' "$output" | sed 's/^/said /' ;; *) echo "said $output" ;; esac
+  case $output in *"$newline"* | *"'"* | *" -"* | *job:*) printf '%s\n' "$output" | said ;; *) echo "said $output" ;; esac
 done
 unset IFS
 for began in */began; do
@@ -53,5 +55,5 @@ for began in */began; do
     start=${upid#UPID:*:*:*:} start=${start%%:*}
     log=/var/log/pve/tasks/${start#???????}/$upid
   fi
-  tail -n "$failure_lines" "$log" 2>/dev/null | sed 's/^/said /'
+  tail -n "$failure_lines" "$log" 2>/dev/null | said
 done
