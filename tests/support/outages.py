@@ -11,7 +11,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
+from pvefleet.app.on_node import replay_fleet
 from pvefleet.core.inventory import BmcEntry
 from pvefleet.diagnosis.reboot_cause import sources
 from pvefleet.diagnosis.reboot_cause.command import node_why
@@ -131,7 +133,14 @@ class OutageWorld(World):
         return node_why(fleet, last=last, boot=boot)
 
     def verdict(self) -> Verdict:
-        return self.why().boots[0].verdict
+        """Return the verdict for the last boot. Check that a recording has all that this verdict depends on."""
+        with TemporaryDirectory() as directory:
+            live = self.why(record=Path(directory)).boots[0].verdict
+            replayed = node_why(replay_fleet(Environment({}, False), Path(directory)), last="5", boot="1")
+        recorded = replayed.boots[0].verdict
+        assert replace(recorded, evidence=live.evidence) == live
+        assert [event.when for event in recorded.evidence] == [event.when for event in live.evidence]
+        return live
 
     @staticmethod
     def _list(boots: Sequence[tuple[str, float, float]]) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
+from pathlib import Path
 from typing import TypeVar
 
 from pvefleet.cluster.membership import membership
@@ -77,7 +78,7 @@ def _inquire(fleet: Fleet, node: NodeFacts, boots: int) -> Inquiry:
         except PvefleetError as error:
             answer = BmcAnswer(power, None, message_with_hint(error))
     inquiry = Inquiry(node.name, boots, answer, fleet.environment.clock())
-    if fleet.record:
+    if isinstance(fleet.record, Path):
         recording.save_inquiry(fleet.record, inquiry)
     return inquiry
 
@@ -281,7 +282,7 @@ class _Investigator:
         if not wanted:
             return
         outcomes = recording.load_round(fleet.replay, round_name) if fleet.replay else _query_nodes(fleet, wanted)
-        if fleet.record and not fleet.replay:
+        if isinstance(fleet.record, Path) and not fleet.replay:
             recording.save_round(fleet.record, round_name, self._facts, outcomes)
         by_node = {outcome.node: outcome for outcome in outcomes}
         for member in (node.name for node in self._facts.nodes if node.name in wanted):

@@ -9,9 +9,9 @@ from dataclasses import replace
 from pvefleet.core.formatting import listed, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.diagnosis.reboot_cause.bmc_events import Condition, asserted, without_recovered
+from pvefleet.diagnosis.reboot_cause.messages import UPS_PROGRAMS
 from pvefleet.diagnosis.reboot_cause.outage import Outage, matching
 from pvefleet.diagnosis.reboot_cause.report import Advice, Cause, Event, Verdict
-from pvefleet.diagnosis.reboot_cause.shutdown import UPS_PROGRAMS
 from pvefleet.facts.host.kernel_messages import Fault, KernelFault, classify
 
 STORAGE_FAULTS = (Fault.IO_ERROR, Fault.FILESYSTEM_ERROR, Fault.POOL_SUSPENDED)

@@ -1,7 +1,7 @@
 """What ``node.why --record`` adds to a recording of facts.
 
 ``DIR/why.json`` holds the node, the time and the BMC's answer. Each round of journal queries is a recording of its own,
-in ``DIR/why.rounds/ROUND``.
+in ``DIR/why.rounds/ROUND``. It has only the messages that a verdict can depend on.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ from typing import Any
 from pvefleet.core.bmc import BmcEvent, BmcLog, Power
 from pvefleet.core.errors import UsageError
 from pvefleet.core.node import Outcome
+from pvefleet.diagnosis.reboot_cause import messages, sources
 from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.host.kernel_messages import KEYWORDS
 from pvefleet.facts.replay import file_limits, recording
 
 _FORMAT = 1
@@ -26,17 +28,11 @@ _ROUNDS = "why.rounds"
 _MAX_TIME = 253_402_300_800
 """The end of the year 9999."""
 
-# These patterns apply to plain text and to JSON, so no match extends beyond the end of a JSON string.
-_BINARY_MESSAGE = re.compile(rb'("MESSAGE" ?: ?)\[([\d, ]+)\]')
-_COMMAND_LINE = re.compile(rb'(COMMAND=|\bCMD(?:END)? \()([\w/.-]*(?![^\s")]))?((?:[^"\\\n]|\\.)*)')
-_POWER_COMMAND = re.compile(rb"\b(?:reboot|poweroff|shutdown|halt)\b")
-_SECRET_NAME = rb"(?:pass(?:word|wd|phrase)?|secret|token|ticket|cookie|(?:api|access|private|encryption)[_-]?key)"
-_SECRET = re.compile(
-    rb"(%b(?:=|: |(?:\\\"|'): ?)|(?<!\S)--?[\w-]*%b "
-    rb"|\b(?:Bearer|Basic) (?=[\w+/=.-]{12})|://[^\s/:\"]*:(?=[^\s/\"]*@))"
-    rb"(?:\\\"(?:[^\"\\\n]|\\[^\"])*\\\"|'[^'\"\n]*'|(?:[^\s\"\\]|\\.)+)" % (_SECRET_NAME, _SECRET_NAME),
-    re.IGNORECASE,
+_KERNEL_MESSAGE = re.compile(
+    f"{KEYWORDS}|{sources.RESET_REASONS}|RIP: 0010|(?i:link (is )?down)|watchdog did not stop!"
 )
+_WITHOUT_MESSAGES = {source.name for source in (sources.BOOTS, sources.PSTORE, sources.LOCAL_BMC, sources.API_REQUESTS)}
+"""These sources select lines of a known format on the node. All others are filtered as logs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +69,7 @@ def save_inquiry(folder: Path, inquiry: Inquiry) -> None:
     """Add *inquiry* to the recording in *folder*."""
     frame = json.dumps({"format": _FORMAT, **asdict(inquiry)}, indent=1).encode() + b"\n"
     try:
-        recording.write_file(folder / _FRAME, without_secrets(frame))
+        recording.write_file(folder / _FRAME, frame)
     except OSError as error:
         raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
@@ -123,20 +119,19 @@ def load_round(folder: Path, name: str) -> Sequence[Outcome[NodeReading]]:
     return recording.load(place, frozenset()).outcomes if place.exists() else ()
 
 
-def without_secrets(log: bytes) -> bytes:
-    """Remove named secrets, and the arguments of the commands that sudo and cron log, from text or JSON."""
+def _recorded_part(program: str, message: str) -> str:
+    if program == "kernel" and _KERNEL_MESSAGE.search(message):
+        return messages.shown_part(program, message)
+    return messages.recognized_part(program, message)
 
-    def as_text(match: re.Match[bytes]) -> bytes:
-        message = bytes(int(byte) & 0xFF for byte in re.findall(rb"\d+", match[2]))
-        return match[1] + json.dumps(message.decode("utf-8", "replace")).encode()
 
-    def without_arguments(match: re.Match[bytes]) -> bytes:
-        # The verdict names the requester of a shutdown by these words.
-        kept = [match[2], *_POWER_COMMAND.findall(match[3])]
-        return match[1] + b" ".join(filter(None, (*kept, match[3] and b"<redacted>")))
-
-    log = _COMMAND_LINE.sub(without_arguments, _BINARY_MESSAGE.sub(as_text, log))
-    return _SECRET.sub(rb"\1<redacted>", log)
+def _recorded_output(source: str, output: bytes) -> bytes:
+    if source in _WITHOUT_MESSAGES:
+        return output
+    text = output.decode(errors="replace")
+    if source == sources.CLUSTER_LOG.name:
+        return messages.filter_cluster_log(text).encode()
+    return messages.filter_journal(text, _recorded_part).encode()
 
 
 def _redacted(outcome: Outcome[NodeReading]) -> Outcome[NodeReading]:
@@ -144,8 +139,7 @@ def _redacted(outcome: Outcome[NodeReading]) -> Outcome[NodeReading]:
         return outcome
     answers = outcome.value.answers
     by_name = {
-        name: replace(answer, stdout=without_secrets(answer.stdout), stderr=without_secrets(answer.stderr))
-        for name, answer in answers.by_name.items()
+        name: replace(answer, stdout=_recorded_output(name, answer.stdout)) for name, answer in answers.by_name.items()
     }
     return replace(outcome, value=replace(outcome.value, answers=replace(answers, by_name=by_name)))
 

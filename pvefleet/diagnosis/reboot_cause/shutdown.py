@@ -9,10 +9,10 @@ from pvefleet.core.bmc import Power
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_traits import traits_of
+from pvefleet.diagnosis.reboot_cause.messages import UPS_PROGRAMS
 from pvefleet.diagnosis.reboot_cause.outage import Outage, matching
 from pvefleet.diagnosis.reboot_cause.report import Advice, Cause, Event, Verdict
 
-UPS_PROGRAMS = ("upsmon", "nut-monitor", "apcupsd")
 _BEGINS = r"^System is (rebooting|powering down|halting|shutting down)"
 _BEGINS_WITHOUT_LOGIND = r"^Received SIGINT|^Activating special unit (ctrl-alt-del|reboot|poweroff)|^Forcibly "
 # With /var on a file system of its own, the journal ends when systemd-journal-flush stops.

@@ -13,10 +13,12 @@ from parsers import journal_json, pmxcfs_clusterlog
 from parsers.errors import ParseError
 from pvefleet.core.bmc import BmcLog
 from pvefleet.core.ipmi_sel import LIST_EVENTS, READ_CLOCK, parse_sel
+from pvefleet.diagnosis.reboot_cause import messages
 from pvefleet.diagnosis.reboot_cause.report import Event, Origin
 from pvefleet.facts.host.kernel_messages import KEYWORDS
 from pvefleet.facts.pve import database_error
 from pvefleet.facts.sources import Source, read_once
+from pvefleet.node_runtime.programs import python_program
 
 SIGNIFICANT = (
     "^System is (reboot|power|halt|shut)|^The system will|requested from client PID|key pressed|^Received SIGINT"
@@ -34,7 +36,7 @@ _PEER_MESSAGES = (
     "link: [0-9]+ is down|Token has not|processor failed|new membership|leave message|non-primary component"
     "|shut down by sysadmin|^node .*: state changed from|fencing: |recover service|Link is Down"
 )
-_RARE_PROGRAMS = ("pvefleet", "upsmon", "nut-monitor", "apcupsd")
+_RARE_PROGRAMS = ("pvefleet", *messages.UPS_PROGRAMS)
 """Programs whose messages matter even if they are hours old."""
 _LOOKBACK_SECONDS = 1800
 _SECONDS = 15
@@ -48,12 +50,21 @@ search() {{
 }}
 """
 
+
+def _filtered(shell: str, log: str) -> str:
+    """Return shell code that prints the output of *shell* through the allow list, or fails as *shell* does."""
+    program = shlex.quote(python_program(messages.__name__, f"main({log!r})\n"))
+    return f'log=$(\n{shell}\n) || exit\n[ -z "$log" ] || printf \'%s\\n\' "$log" | python3 -ISBc {program}\n'
+
+
+def _journal_source(name: str, queries: str) -> Source:
+    return Source(name, _SEARCH + _filtered(queries, "journal"), _SECONDS)
+
+
 BOOTS = Source("boots", "journalctl -q --no-pager --list-boots -o json", 2 * _SECONDS)
-MEMBERSHIPS = Source(
-    "membership-log", f"{_SEARCH}search -t corosync -g 'new membership|leave message' -n 2000", _SECONDS
-)
-OPERATIONS = Source("operations-log", f"{_SEARCH}search -n 100 -t pvefleet", _SECONDS)
-CLUSTER_LOG = Source("cluster-log", read_once("/etc/pve/.clusterlog"), 4, needs_pmxcfs=True)
+MEMBERSHIPS = _journal_source("membership-log", "search -t corosync -g 'new membership|leave message' -n 2000")
+OPERATIONS = _journal_source("operations-log", "search -n 100 -t pvefleet")
+CLUSTER_LOG = Source("cluster-log", _filtered(read_once("/etc/pve/.clusterlog"), "cluster"), 4, needs_pmxcfs=True)
 
 # systemd-pstore keeps the modification time of a record, which is the time of the crash.
 PSTORE = Source(
@@ -90,37 +101,37 @@ def boot_end_source(number: int, boot_id: str, last_entry: float) -> Source:
     programs = " ".join(f"-t {program}" for program in _RARE_PROGRAMS)
     since = int(last_entry) - _LOOKBACK_SECONDS
     shell = (
-        f"{_SEARCH}search -b {boot_id} -n 60\n"
+        f"search -b {boot_id} -n 60\n"
         f"search -b {boot_id} {programs} -n 60\n"
         f"search -b {boot_id} --since @{since} -g {shlex.quote(SIGNIFICANT)} -n 1500\n"
         f"search -b {boot_id} --since @{since} -t kernel -g {shlex.quote(KEYWORDS)} -n 300"
     )
-    return Source(f"boot-end-{number}", shell, _SECONDS)
+    return _journal_source(f"boot-end-{number}", shell)
 
 
 def reset_reason_source(number: int, next_boot_id: str, first_entry: float) -> Source:
     """Return the source for what the firmware reported to the next boot."""
     query = f"-b {next_boot_id} -t kernel --until @{int(first_entry) + 20} -g {shlex.quote(RESET_REASONS)} -n 60"
-    return Source(f"reset-reason-{number}", f"{_SEARCH}search {query}", _SECONDS)
+    return _journal_source(f"reset-reason-{number}", f"search {query}")
 
 
 def peer_source(number: int, since: float, until: float) -> Source:
     """Return the source for what a peer logged about the cluster in a period."""
     query = f"--since @{int(since)} --until @{int(until) + 1} -g {shlex.quote(_PEER_MESSAGES)} -n 1000"
-    return Source(f"peer-log-{number}", f"{_SEARCH}search {query}", _SECONDS)
+    return _journal_source(f"peer-log-{number}", f"search {query}")
 
 
 def logins_source(number: int, boot_id: str, sessions: Sequence[str]) -> Source:
     """Return the source for the logins that opened *sessions*, which may have been long before the shutdown."""
     shell = f"""\
-{_SEARCH}for id in {shlex.join(sessions)}; do
+for id in {shlex.join(sessions)}; do
   line=$(journalctl -q --no-pager -o short-unix -b {boot_id} -t systemd-logind -g "^New session '?$id'? of" -r -n 1)
   time=${{line%%.*}}
   case $time in '' | *[!0-9]*) continue ;; esac
   search -b {boot_id} --since "@$((time - 2))" --until "@$((time + 1))" -g '^Accepted |^New session ' -n 20
 done
 """
-    return Source(f"logins-{number}", shell, _SECONDS)
+    return _journal_source(f"logins-{number}", shell)
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,8 +168,9 @@ def parse_journal(text: str, *, node: str, origin: Origin, shift: float) -> tupl
 
     *shift* is the node's clock minus the local clock.
     """
-    events = []
-    for entry in dict.fromkeys(reversed(journal_json.read(text))):
+    # A recording of an earlier release has whole messages.
+    events, shown = [], messages.filter_journal(text, messages.shown_part)
+    for entry in dict.fromkeys(reversed(journal_json.read(shown))):
         program = entry.identifier or entry.unit.removesuffix(".service")
         if program == "corosync" and entry.unit not in ("", "corosync.service"):
             # corosync -t logs that corosync is exiting, although the service keeps running.
@@ -196,7 +208,8 @@ def parse_local_bmc(text: str) -> tuple[BmcLog, float]:
 
 def parse_cluster_log(text: str, *, node: str, pve_name: str) -> tuple[Event, ...]:
     """Return the entries of the node *pve_name* in the cluster log of the peer *node*, oldest first."""
-    entries = (entry for entry in reversed(pmxcfs_clusterlog.read(text).entries) if entry.node == pve_name)
+    log = pmxcfs_clusterlog.read(messages.filter_cluster_log(text))
+    entries = (entry for entry in reversed(log.entries) if entry.node == pve_name)
     return tuple(Event(entry.time, Origin.PEER, (node,), "cluster log", entry.message) for entry in entries)
 
 

@@ -8,6 +8,7 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.formatting import count, span
+from pvefleet.diagnosis.reboot_cause.messages import REDACTED
 from pvefleet.diagnosis.reboot_cause.report import (
     Advice,
     Cause,
@@ -43,6 +44,10 @@ def print_reboot_cause(report: RebootCauseReport, console: Console) -> None:
         others = "; --boot N shows another boot" if len(report.boots) > 1 else ""
         console.print(Text.assemble((f"Timeline of boot {selected.number}", "title"), f" (* marks evidence{others})"))
         _print_timeline(selected, console)
+        if selected.boot_id and any(REDACTED in event.message for event in selected.timeline):
+            note = f"text that may contain secrets is redacted; to read the whole journal, run on {report.node}:"
+            print_labeled("note: ", "unseen", Text(note), console)
+            print_command(f"journalctl -b {selected.boot_id} -e", console, lead="      ")
     console.print()
     _print_guests(report, console)
     for lead, style, lines in (("not read: ", "warn", report.unread), ("note: ", "unseen", report.notes)):
