@@ -36,7 +36,9 @@ def test_replay_reproduces_the_recorded_json_report_byte_for_byte(
     recorded = operator.fab(*command, "--json", "--record", directory)
     replayed = operator.fab(*command, "--json", "--replay", directory, PVEFLEET_HOSTS=str(tmp_path / "none.toml"))
 
-    assert (replayed.exit, replayed.out, replayed.err) == (recorded.exit, recorded.out, recorded.err)
+    is_log = command[0] in ("cluster.logs", "replication.log")
+    note = f"note  the log in {directory} is not filtered and may contain secrets\n" if is_log else ""
+    assert (replayed.exit, replayed.out, note + replayed.err) == (recorded.exit, recorded.out, recorded.err)
     assert recorded.document["kind"]
 
 

@@ -9,6 +9,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import IO
 
 from pvefleet.core.advice import pvefleet_step
@@ -124,8 +125,9 @@ def read_logs(fleet: Fleet, query: LogQuery) -> LogsReport:
             lambda node: _read_journal(node, query, clock), nodes=fleet.target_nodes(), seconds=_SECONDS
         )
         poll = LogPoll(answers, fleet.cluster, fleet.environment.timestamp())
-        if fleet.record is not None:
+        if isinstance(fleet.record, Path):
             recording.save(query, poll, fleet.record)
+            present_note(f"the log in {fleet.record} is not filtered and may contain secrets")
     logs = [parse_log_answer(answer) for answer in poll.answers]
     return logs_report(query, logs, cluster=poll.cluster, taken_at=poll.taken_at)
 

@@ -6,9 +6,9 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from dataclasses import asdict
 from pathlib import Path
-from shutil import copyfileobj
 from typing import Any
 
 from pvefleet.core.errors import UsageError
@@ -20,13 +20,14 @@ from pvefleet.facts.replay.recording import create_directory, error_frame, error
 
 _FORMAT = 1
 _FRAME = "logs.json"
+_EMPTY_ENTRY = b'{"__REALTIME_TIMESTAMP": "0", "MESSAGE": ""}\n'
 
 
 def save(query: LogQuery, poll: LogPoll, directory: Path) -> None:
     """Write the nodes' responses to *directory*, which must be empty or missing."""
     try:
         create_directory(directory)
-        nodes = [_save_node(outcome, directory) for outcome in poll.answers]
+        nodes = [_save_node(outcome, directory, query.lines) for outcome in poll.answers]
         cluster = majority_fingerprint([outcome.value.fingerprint for outcome in poll.answers if outcome.value])
         frame = {
             "format": _FORMAT,
@@ -63,7 +64,7 @@ def load(directory: Path, query: LogQuery) -> LogPoll:
         raise UsageError(f"{directory} is not a valid recording of cluster.logs: {error}") from error
 
 
-def _save_node(outcome: Outcome[LogAnswer], root: Path) -> dict[str, Any]:
+def _save_node(outcome: Outcome[LogAnswer], root: Path, max_lines: int) -> dict[str, Any]:
     frame: dict[str, Any] = {"name": outcome.node, "seconds": outcome.seconds, "via": outcome.via}
     if outcome.error is not None:
         frame["error"] = error_frame(outcome.error)
@@ -72,12 +73,22 @@ def _save_node(outcome: Outcome[LogAnswer], root: Path) -> dict[str, Any]:
         directory = root / outcome.node
         write_file(directory / "journal.out", b"")
         with (directory / "journal.out").open("wb") as file:
-            copyfileobj(answer.output, file)
+            file.writelines(_requested_lines(answer, max_lines))
         answer.output.seek(0)
         write_file(directory / "journal.err", answer.stderr)
         frame |= {"exit": answer.exit, "sent": answer.sent, "received": answer.received}
         frame["newest_first"] = answer.newest_first
     return frame
+
+
+def _requested_lines(answer: LogAnswer, max_lines: int) -> Iterator[bytes]:
+    """Yield a node's output without the text of the extra message, which only shows that the journal has more."""
+    entries = sum(line.startswith(b"{") for line in answer.output)
+    answer.output.seek(0)
+    # Line 0 has the node's clock.
+    oldest = entries if answer.newest_first else 1
+    for number, line in enumerate(answer.output):
+        yield _EMPTY_ENTRY if number == oldest and entries > max_lines else line
 
 
 def _load_node(root: Path, frame: dict[str, Any]) -> Outcome[LogAnswer]:

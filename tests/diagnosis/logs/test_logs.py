@@ -308,3 +308,19 @@ def test_logs_says_that_a_named_day_starts_in_utc(since: str, day: str, capsys: 
     assert parse_query(unit="", since=since, grep="", lines="", now=1790000000).since == since
 
     assert f"--since {since} is read as {day} 00:00:00 UTC" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("grep", ["", "message"])
+def test_a_recording_has_only_the_requested_messages_and_is_declared_unfiltered(
+    tmp_path: Path, grep: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    rows = [journal_row(NOW - 3, "old message"), journal_row(NOW - 2, "a message"), journal_row(NOW - 1, "b message")]
+    node = JournalNode("pve01", result=journal_answer(*(rows[::-1] if grep else rows)))
+    query = make_log_query(lines=2, grep=grep)
+
+    report = read_logs(replace(make_log_fleet(node), record=tmp_path), query)
+
+    assert [line.message for line in report.lines] == ["a message", "b message"]
+    assert "old message" not in (tmp_path / "pve01/journal.out").read_text()
+    assert json_output(read_logs(replace(make_log_fleet(), replay=tmp_path), query)) == json_output(report)
+    assert capsys.readouterr().err.count("is not filtered") == 1
