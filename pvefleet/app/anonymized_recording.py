@@ -1,6 +1,6 @@
 """``--record DIR --anonymize``: run a report, save its recording with pseudonyms, and check the replay.
 
-The task never learns DIR, so it cannot write unmasked data there. It records to a private temporary directory.
+The task never learns DIR, so it cannot write unmasked data there. It records to memory.
 """
 
 from __future__ import annotations
@@ -8,14 +8,12 @@ from __future__ import annotations
 import secrets
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from pathlib import Path
-from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, cast
 
 from pvefleet.app.context import FleetContext
-from pvefleet.app.on_node import replay_fleet
+from pvefleet.app.on_node import fleet_as_recorded, replay_fleet
 from pvefleet.app.task_definition import TaskDefinition
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import PvefleetError, UsageError
@@ -23,8 +21,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster import RawFacts
 from pvefleet.facts.replay import recording
+from pvefleet.facts.replay.anonymize.memory import MemoryRecording
 from pvefleet.facts.replay.anonymize.poll import anonymize_poll
 from pvefleet.facts.replay.anonymize.pseudonyms import Pseudonyms
+from pvefleet.fleet.fleet import Fleet
 
 _OUTPUT_OPTIONS = frozenset({"nagios", "prometheus", "quiet"})
 """Options that hide the findings or write a file. The replay is checked without them."""
@@ -46,26 +46,24 @@ class AnonymizedRecording:
         """Return the report of *body*. The recording is also saved if *body* fails after its poll."""
         self._validate(source_options)
         directory, fleet = Path(source_options["record"]), self.context.fleet
-        with ExitStack() as cleanup:
-            try:
-                # In this order, a temporary directory inside DIR makes DIR non-empty, which is refused.
-                original = fleet.replay or Path(cleanup.enter_context(TemporaryDirectory(prefix="pvefleet-record-")))
-                recording.create_directory(directory)
-            except OSError as error:
-                raise UsageError(f"cannot record to {directory}: {error.strerror or error}") from error
-            self.context.fleet = fleet if fleet.replay else replace(fleet, record=original)
-            try:
-                report = body()
-            except Exception as error:
-                self._save_and_check(original, directory, error)
-                raise
-            self._save_and_check(original, directory, report)
+        try:
+            recording.create_directory(directory)
+        except OSError as error:
+            raise UsageError(f"cannot record to {directory}: {error.strerror or error}") from error
+        original = fleet.replay or MemoryRecording()
+        self.context.fleet = fleet if fleet.replay else replace(fleet, record=original)
+        try:
+            report = body()
+        except Exception as error:
+            self._save_and_check(original, directory, error)
+            raise
+        self._save_and_check(original, directory, report)
         return report
 
     def _validate(self, source_options: Mapping[str, Any]) -> None:
         if self.task.records_journals:
             raise UsageError(
-                f"{self.task.path} does not support --anonymize: its recording contains whole journals",
+                f"{self.task.path} does not support --anonymize: its recording contains journal messages",
                 hint=pvefleet_step(
                     "record the cluster's state", f"{PROGRAM} cluster.check --record report --anonymize"
                 ),
@@ -75,12 +73,16 @@ class AnonymizedRecording:
         if source_options["watch"] is not None:
             raise UsageError("--anonymize cannot be combined with --watch", hint="omit --watch")
 
-    def _save_and_check(self, original: Path, directory: Path, result: object) -> None:
-        options = recording.recorded_options(original)
-        if not options.nodes:
+    def _save_and_check(self, original: Path | MemoryRecording, directory: Path, result: object) -> None:
+        folder = original if isinstance(original, Path) else original.as_folder()
+        if folder is None or not recording.is_recording(folder):
             self.notes.append(f"nothing was recorded in {directory}, because no node was polled")
             return
-        raw_facts = recording.load(original, frozenset())
+        raw_facts, fleet = recording.load(folder, frozenset()), self.context.fleet
+        named = tuple(entry.name for entry in fleet.targets) if fleet.named else ()
+        options = recording.RecordedOptions(
+            raw_facts.nodes, named, fleet.policy.rpo_seconds, fleet.policy.guest_objectives
+        )
         masked = anonymize_poll(raw_facts, options, self._pseudonyms)
         recording.save(
             masked.raw_facts,
@@ -95,8 +97,10 @@ class AnonymizedRecording:
             self.notes.append(f"left out, because they cannot be anonymized: {', '.join(sorted(left_out))}")
         arguments = {name: value for name, value in self.arguments.items() if name not in _OUTPUT_OPTIONS}
         if any(self.arguments.get(name) for name in _OUTPUT_OPTIONS):
-            result = self._replay(original, arguments)
-        replayed = self._replay(directory, {name: self._mask_option(name, value) for name, value in arguments.items()})
+            # A report reads a ZIP archive as it reads a directory.
+            result = self._replay(fleet_as_recorded(fleet.environment, options, cast("Path", folder)), arguments)
+        masked_arguments = {name: self._mask_option(name, value) for name, value in arguments.items()}
+        replayed = self._replay(replay_fleet(fleet.environment, directory), masked_arguments)
         self.notes.append(_describe_replay(result, replayed))
 
     def _describe_names(self, raw_facts: RawFacts) -> Iterator[str]:
@@ -114,17 +118,18 @@ class AnonymizedRecording:
             return [self._mask_option(name, item) for item in value]
         return self._pseudonyms.mask(value) if isinstance(value, str) else value
 
-    def _replay(self, directory: Path, arguments: Mapping[str, Any]) -> object:
+    def _replay(self, fleet: Fleet, arguments: Mapping[str, Any]) -> object:
         """Return the task's report for a recording, or the exception that the task raises."""
-        fleet = replay_fleet(self.context.fleet.environment, directory)
         try:
             return self.task.body(FleetContext(self.context.config, fleet, self.context.commands), **arguments)
         except Exception as error:  # The recording may be made to report this very exception.
             return error
 
 
-def _added_sources(original: Path, raw_facts: RawFacts) -> set[str]:
+def _added_sources(original: Path | MemoryRecording, raw_facts: RawFacts) -> set[str]:
     """Return the outputs that a command has added to its recording after the poll. They are never copied."""
+    if isinstance(original, MemoryRecording):
+        return original.added_sources
     polled = {source for outcome in raw_facts.outcomes if outcome.value for source in outcome.value.answers.by_name}
     return {file.stem for file in original.rglob("*.out")} - polled
 

@@ -108,7 +108,7 @@ def recorded_fleet(environment: Environment, options: Mapping[str, Any]) -> Flee
         raw_facts = replace(raw_facts, saved_copy=saved_copy)
     age = environment.clock() - datetime.fromisoformat(raw_facts.taken_at).timestamp()
     present_note(f"offline: showing the {description}, {span(max(0.0, age))} old; no node is contacted")
-    return replace(_fleet_as_recorded(environment, request, path), offline=raw_facts)
+    return replace(fleet_as_recorded(environment, request, path), offline=raw_facts)
 
 
 def _knows_nodes(environment: Environment) -> bool:
@@ -126,10 +126,11 @@ def replay_fleet(environment: Environment, directory: Path) -> Fleet:
     """Return a fleet without connections that reads a recording, with the targets and inventory recorded in it."""
     from pvefleet.facts.replay.recording import recorded_options
 
-    return _fleet_as_recorded(environment, recorded_options(directory), directory)
+    return fleet_as_recorded(environment, recorded_options(directory), directory)
 
 
-def _fleet_as_recorded(environment: Environment, request: RecordedOptions, directory: Path) -> Fleet:
+def fleet_as_recorded(environment: Environment, request: RecordedOptions, directory: Path) -> Fleet:
+    """Return a fleet that reads the recording in *directory*, with the settings of *request*."""
     entries = tuple(NodeEntry(name, pve_name, "", Endpoint("", 0)) for name, pve_name in request.nodes)
     targets = tuple(entry for entry in entries if not request.named or entry.name in request.named)
     policy = Policy(rpo_seconds=request.rpo_seconds, **asdict(request.objectives))

@@ -21,7 +21,7 @@ from pvefleet.views.output import Output
 
 _RECORD_HELP = "Save a support bundle for a bug report: the nodes' output, in this new directory."
 _ANONYMIZE_HELP = "With --record: replace names, addresses and free text with pseudonyms."
-_NO_ANONYMIZE_HELP = "Not supported by this command, which records whole journals."
+_NO_ANONYMIZE_HELP = "Not supported by this command, which records journal messages."
 _MAX_DIGITS = 1000
 _TOP_LEVEL_MODULE = "fabfile"
 """The module whose tasks belong to no collection."""
@@ -45,7 +45,7 @@ class TaskDefinition(Task[Any]):
         is_harmless: whether a call with these arguments changes no node or BMC, although the task is not a report.
             Read-only mode allows such a call.
         records: the task takes ``--record`` and ``--replay``, but not ``--offline`` or ``--watch``. *reads* implies it.
-        records_journals: the recording has its own format, with whole journals, so ``--anonymize`` is refused.
+        records_journals: the recording has its own format, with journal messages, so ``--anonymize`` is refused.
         as_login: the task runs a command that the operator typed, as the SSH user in hosts.toml. All other tasks run
             their commands as root.
         local: the task can run on a node, with only that node's view.

@@ -16,6 +16,7 @@ from pvefleet.fleet.waiting import WaitTracker
 if TYPE_CHECKING:
     from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts
     from pvefleet.facts.cluster_facts import ClusterFacts
+    from pvefleet.facts.replay.anonymize.memory import MemoryRecording
     from pvefleet.facts.section import Section
 
 T = TypeVar("T")
@@ -40,7 +41,7 @@ class Fleet:
         named: whether the targets were named with ``-H``.
         remainder: the text after ``--`` on the command line.
         passphrase: returns the passphrase of a private key, and prompts for it if necessary.
-        record: the directory in which to save a recording, or None.
+        record: the directory or the object in which to save a recording, or None.
         replay: the directory of a recording to read instead of the nodes, or None.
         offline: the facts in a black box or a backup, if *replay* refers to one of these.
         is_for_report: whether a poll also reads the facts that advice needs (:mod:`pvefleet.facts.advice_needs`).
@@ -60,7 +61,7 @@ class Fleet:
     clusters: tuple[Fleet, ...] = ()
     remainder: str = ""
     passphrase: Callable[[Path], str | None] = field(default=lambda _: None, repr=False)
-    record: Path | None = None
+    record: Path | MemoryRecording | None = None
     replay: Path | None = None
     offline: RawFacts | None = field(default=None, repr=False)
     is_for_report: bool = False
@@ -134,7 +135,7 @@ class Fleet:
 
             return cluster.assemble(recording.load(self.replay, frozenset(sections)))
         raw, facts = self.poll(*sections)
-        if self.record is not None:
+        if isinstance(self.record, Path):
             from pvefleet.facts.replay import recording
 
             named = [entry.name for entry in self.targets] if self.named else []
@@ -145,6 +146,8 @@ class Fleet:
                 rpo_seconds=self.policy.rpo_seconds,
                 objectives=self.policy.guest_objectives,
             )
+        elif self.record is not None:
+            self.record.poll = raw
         return facts
 
     def poll(self, *sections: Section) -> tuple[RawFacts, ClusterFacts]:

@@ -24,6 +24,7 @@ from pvefleet.replication.job_log import log_owner, replication_log
 from pvefleet.replication.job_schedule import read_schedule
 from pvefleet.replication.report import ReplicationLogReport, ReplicationReport, ScheduleReport
 from pvefleet.replication.status import replication_report
+from pvefleet.views.present import present_note
 
 _LOG_DIR = "/var/log/pve/replicate"
 _MAX_BYTES = 4_000_000
@@ -46,6 +47,8 @@ def read_log(fleet: Fleet, job: str) -> ReplicationLogReport:
     facts = fleet.facts(REPLICATION)
     owner = log_owner(facts, job) if job else None
     log = _read_full_log(fleet, owner, job) if owner else None
+    if isinstance(fleet.record, Path):
+        present_note(f"the log in {fleet.record} is not filtered and may contain secrets")
     return replication_log(
         facts, job=job, full_log=None if log is None else log.decode("utf-8", "replace").splitlines()
     )
@@ -66,8 +69,10 @@ def _read_full_log(fleet: Fleet, owner: str, job: str) -> bytes | None:
     result = fleet.fan_out(work, nodes=holders, seconds=_TIMEOUT)[0].value
     if result is None or result.exit != 0:
         return None
-    if fleet.record is not None:
+    if isinstance(fleet.record, Path):
         recording.add_output(fleet.record, owner, source, result.stdout)
+    elif fleet.record is not None:
+        fleet.record.added_sources.add(source)
     return result.stdout
 
 

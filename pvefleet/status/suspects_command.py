@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, TypeVar
 
 from pvefleet.cluster.advice_facts import with_advice_facts
@@ -51,10 +52,12 @@ def _with_changes(fleet: Fleet, facts: ClusterFacts, failures: Sequence[Failure]
             by_name = outcome.value.answers.by_name
             wanted = {source.name: by_name[source.name] for source in (first, *others) if source.name in by_name}
             answers[outcome.node] = replace(outcome.value.answers, by_name=wanted)
-    if fleet.record is not None:
+    if isinstance(fleet.record, Path):
         from pvefleet.facts.replay import recording
 
         recording.add_advice_sections(fleet.record, sections, answers)
+    elif fleet.record is not None:
+        fleet.record.add_advice_sections(sections, answers)
 
     def completed(node: NodeFacts) -> NodeFacts:
         for section in sections if node.name in answers else ():

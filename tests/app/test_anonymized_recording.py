@@ -111,6 +111,18 @@ def test_a_recording_is_not_anonymized_in_place(run) -> None:
     assert content_of("old") == before
 
 
+def test_unmasked_data_is_never_written_to_a_file(run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing can be left behind, whenever the process is killed."""
+    written: list[tuple[Path, bytes]] = []
+    write_file = recording.write_file
+    monkeypatch.setattr(recording, "write_file", lambda *file: (written.append(file), write_file(*file)))
+
+    run("cluster.status --record new --anonymize")
+
+    assert {file.parts[0] for file, _ in written} == {"new"}
+    assert not any(b"pve0" in data for _, data in written)
+
+
 def test_an_interruption_leaves_no_unmasked_data(run, temporary: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_file = recording.write_file
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cache
@@ -15,6 +16,8 @@ from pvefleet.facts.replay.anonymize.sources import SourceMasker, serial_numbers
 from pvefleet.facts.replay.recording import RecordedOptions, error_frame, error_from_frame
 from pvefleet.facts.replay.redaction import Redactor, without_password_lines
 from pvefleet.facts.sources import Answer, Answers
+
+_VMID = re.compile(r'"(\d+)": *\{')
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +41,9 @@ def anonymize_poll(raw_facts: RawFacts, options: RecordedOptions, pseudonyms: Ps
     mask(" ".join(node_names))
     resolved = (reading.answers.read("names", "getent", str.split).or_else(()) for reading in readings)
     hosts = set(node_names).union(*resolved)
-    masker, redactor = SourceMasker(pseudonyms, hosts, datetime.fromisoformat(raw_facts.taken_at)), Redactor()
+    lists = (reading.answers.read("vmlist", "vmlist", _VMID.findall).or_else(()) for reading in readings)
+    vmids = {vmid for listed in lists for vmid in listed}
+    masker, redactor = SourceMasker(pseudonyms, hosts, datetime.fromisoformat(raw_facts.taken_at), vmids), Redactor()
     left_out: set[str] = set()
 
     @cache

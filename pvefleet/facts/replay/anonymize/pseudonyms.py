@@ -118,7 +118,7 @@ class Pseudonyms:
         if match["ssh_key"]:
             return f"AAAA{self.digest(text, 40)}"
         if match["hex"]:
-            return self._mask_hex(text)
+            return self.mask_hex(text)
         try:
             return mask_address(text, self._key)
         except ValueError:
@@ -141,10 +141,10 @@ class Pseudonyms:
 
     def _mask_word(self, word: str) -> str:
         if match := _DIGEST.fullmatch(word):
-            return (match[1] or "") + self._mask_hex(match[2])
+            return (match[1] or "") + self.mask_hex(match[2])
         return self.name_for(word)
 
-    def _mask_hex(self, text: str) -> str:
+    def mask_hex(self, text: str) -> str:
         """Replace the hex digits of *text*, and keep its separators and case. A decimal number stays decimal."""
         digits = "".join(re.findall(_HEX, text)).lower()
         if set(digits) in ({"0"}, {"f"}):

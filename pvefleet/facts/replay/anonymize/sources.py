@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo
 
 from pvefleet.facts.changes import document
 from pvefleet.facts.changes.items import Key, Value
+from pvefleet.facts.replay.anonymize.logs import prepare_log
 from pvefleet.facts.replay.anonymize.pseudonyms import Pseudonyms, rewrite
 
 TEXT_SOURCES = frozenset(
@@ -48,7 +49,7 @@ _FREE_TEXT_FIELDS = (
     rf"(?:^[ \t]*#|[ \t]#(?!\d))(?!(?:{_OWN_MARKS})$)(.*)",
     r"^[ \t]*(?:comment|description|alias):?[ \t]+(?:\[\w+ by pvefleet for [^\s\]]+\] ?)?(.*)",
     rf'"(?:comment|description|notes|ifalias)" ?: ?"({_JSON_TEXT})',
-    r"(?:(?:pass(?:word|wd|phrase)?|secret|token|api[_-]?key|user(?:name)?)=|--password )([^,\s\"\\]+)",
+    r"user(?:name)?=([^,\s\"\\]+)",
     r"\b(?:street|postalCode|manufacturer|product|sku|family)=([^,\n\"\\]+)",
 )
 _SERIAL = re.compile("|".join(_SERIAL_FIELDS), re.IGNORECASE)
@@ -69,8 +70,10 @@ def serial_numbers(output: bytes) -> Iterator[str]:
 class SourceMasker:
     """Masks the outputs of one recording from the time *taken_at*. *hosts* are the nodes' names and addresses."""
 
-    def __init__(self, pseudonyms: Pseudonyms, hosts: Collection[str], taken_at: datetime) -> None:
-        self._pseudonyms, self._hosts, self._taken_at = pseudonyms, hosts, taken_at
+    def __init__(
+        self, pseudonyms: Pseudonyms, hosts: Collection[str], taken_at: datetime, vmids: Collection[str] = ()
+    ) -> None:
+        self._pseudonyms, self._hosts, self._taken_at, self._vmids = pseudonyms, hosts, taken_at, vmids
         self._by_source: Mapping[str, Callable[[bytes], bytes]] = {
             **dict.fromkeys(TEXT_SOURCES, self._text),
             "api-fingerprint": self._certificate,
@@ -90,6 +93,8 @@ class SourceMasker:
         """Return the masked output of *source*, or None if the source is not listed or has an unexpected format."""
         if source not in self._by_source:
             return None
+        text = prepare_log(source, stdout.decode(errors="surrogateescape"), self._vmids, self._pseudonyms.mask_hex)
+        stdout = text.encode(errors="surrogateescape")
         try:
             return stdout and self._by_source[source](stdout), self._text(stderr)
         except _UNREADABLE:

@@ -6,6 +6,7 @@ import gzip
 import hashlib
 import hmac
 import io
+import json
 import re
 import tarfile
 from base64 import b64decode, b64encode
@@ -48,6 +49,7 @@ FORMS = (
     "52:54:00:12:34:56",
 )
 PLANTED = " ".join(FORMS).encode() + b"\n"
+UPID = "UPID:node:00000001:00000002:6B000001:qmstart:100:root@pam:"
 PARIS = Path("/usr/share/zoneinfo/Europe/Paris")
 
 
@@ -146,7 +148,7 @@ def test_an_unknown_source_or_format_is_left_out(source: str, output: bytes) -> 
         ("# the key is under the table", "table"),
         ("  mtu 9000 #call 555 0199", "555"),
         ('{"notes": "a \\"large\\" order 4711"}', "large|4711"),
-        ("//server/share /mnt cifs username=admin,password=4711", "admin|4711"),
+        ("//server/share /mnt cifs username=admin", "admin"),
         ("subject=postalCode=75001,CN=x", "75001"),
         ("ns1.ip-203-0-113.net static-203-0-113-77", "113"),
         ("77.113.0.203.in-addr.arpa 203.0.113.77.5405 203.000.113.077", "113"),
@@ -164,6 +166,38 @@ def test_an_unknown_source_or_format_is_left_out(source: str, output: bytes) -> 
 def test_private_numbers_and_free_text_are_replaced(text: str, private: str) -> None:
     assert re.search(private, text)
     assert not re.search(private, masked_text(text))
+
+
+@pytest.mark.parametrize("secret", ["Backup#1984", "4815-1623-4277"])
+@pytest.mark.parametrize(
+    ("source", "template"),
+    [
+        ("unit-journals", "unit pvedaemon\n1.0 a pvedaemon[7]: <root@pam> update VM 100: -args SECRET\n   SECRET\n"),
+        ("unit-journals", "unit pvescheduler\n1.0 a pvescheduler[7]: error: login with SECRET failed\n"),
+        ("task-history", f"complete\n{UPID} 6B000002 command '/usr/bin/kvm -x SECRET' failed: got timeout\n"),
+        ("machine-states", '{"status": "error SECRET", "log": ["update VM 100: -args SECRET", "SECRET"]}'),
+        ("silent-tasks", '{"last": "INFO: SECRET", "backup": ""}'),
+        ("pending-imports", "7 /usr/bin/perl /usr/sbin/pvesm add cifs nas --password SECRET\n"),
+        ("ssh-journal", "Failed none for SECRET\n"),
+    ],
+)
+def test_a_password_of_numbers_and_listed_words_does_not_survive_in_a_log(
+    source: str, template: str, secret: str
+) -> None:
+    masked = masked_text(template.replace("SECRET", secret), source)
+
+    assert not re.search("1984|4815|1623|4277", masked)
+    if template.startswith("{"):
+        assert json.loads(masked).keys() == json.loads(template).keys()
+
+
+def test_a_log_message_keeps_its_time_its_task_and_the_vmid_of_a_guest() -> None:
+    line = f"1798358034.000000 node pvedaemon[47110]: VM 9000 failed at 2027-01-02 in {UPID}\n"
+    answers = {"unit-journals": Answer(0, line.encode(), b""), "vmlist": Answer(0, b'{"ids": {"9000": {}}}', b"")}
+
+    masked = anonymize_poll(poll_of(answers), RecordedOptions(), Pseudonyms(b"key")).raw_facts.outcomes[0].value
+
+    assert masked.answers.by_name["unit-journals"].stdout.decode() == line
 
 
 def test_a_hashed_known_host_becomes_the_pseudonym_of_its_node() -> None:
