@@ -35,7 +35,7 @@ def hide(output: bytes, secrets: Collection[bytes]) -> bytes:
     return re.sub(b"|".join(patterns), HIDDEN, output) if patterns else output
 
 
-def _begun_secret(line: bytes, secrets: Collection[bytes]) -> bytes:
+def _partial_secret(line: bytes, secrets: Collection[bytes]) -> bytes:
     """Return the longest end of the unfinished *line* with which a secret begins."""
     longest = min(len(line), max(map(len, secrets), default=0))
     ends = (line[-length:] for length in range(longest, 0, -1))
@@ -60,11 +60,11 @@ def main() -> int:
             has_ended = process.returncode is not None
             text = os.pread(output.fileno(), os.fstat(output.fileno()).st_size, passed_on)
             unfinished = text.rpartition(b"\n")[2]
-            begun = _begun_secret(unfinished, secrets)
-            if begun and not has_ended:
+            partial = _partial_secret(unfinished, secrets)
+            if partial and not has_ended:
                 text = text.removesuffix(unfinished)
-            elif len(begun) >= _MIN_LENGTH:
-                secrets.add(begun)
+            elif len(partial) >= _MIN_LENGTH:
+                secrets.add(partial)
             passed_on += len(text)
             last_byte = text[-1:] or last_byte
             ending = b"\n" if has_ended and last_byte != b"\n" else b""
