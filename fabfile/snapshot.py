@@ -265,10 +265,10 @@ def config(c, guest, name, diff=False):
       pvefleet snapshot.config 100 current
       pvefleet snapshot.config 100 before-upgrade --diff
     """
-    from pvefleet.facts.guests.configs import GUEST_CONFIGS
+    from pvefleet.facts.guests.configs import GUEST_CONFIGS, with_named_items
     from pvefleet.snapshots.config import snapshot_config
 
-    return snapshot_config(c.fleet.facts(GUEST_CONFIGS), guest, name, diff=diff)
+    return snapshot_config(c.fleet.facts(GUEST_CONFIGS, with_named_items(guest=guest)), guest, name, diff=diff)
 
 
 @fleet(reads=True, positional=("guests",), help={"guests": "Select guests, as for snapshot.list."})

@@ -10,11 +10,13 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from parsers._source import Source
+from parsers._source import ConfigurationFile
 from parsers.errors import ParseError
 
 _HEADING = re.compile(r"([a-z][a-z0-9-]*):[ \t]*([A-Za-z0-9_][^\s:]*)[ \t]*")
 _OPTION = re.compile(r"[ \t]+([A-Za-z][A-Za-z0-9_.-]*)(?:[ \t]+(.*\S))?[ \t]*")
+_PLACEHOLDER = re.compile(r"[ \t]+<[a-z]+-[0-9a-f]+>\s*")
+"""An option of which not even the key has left the node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,13 +56,13 @@ class Sections:
     """
 
     def __init__(self, parser: str, text: str) -> None:
-        self._source = Source(parser, text)
+        self._source = ConfigurationFile(parser, text)
         self._source.refuse_complaint()
         self.all: list[ConfigSection] = []
         seen: set[tuple[str, str]] = set()
         current: ConfigSection | None = None
         for number, line in enumerate(self._source.lines, 1):
-            if line.lstrip().startswith("#"):
+            if line.lstrip().startswith("#") or _PLACEHOLDER.fullmatch(line):
                 continue
             if not line.strip():
                 current = None

@@ -13,10 +13,13 @@ _DECIMAL = re.compile(r"[0-9]{1,20}")
 _HEXADECIMAL = re.compile(r"0x[0-9a-fA-F]{1,16}")
 _FRACTION = re.compile(r"[0-9]{1,20}(?:\.[0-9]{1,20})?(?:e[-+]?[0-9]{1,2})?")
 _ERROR_MESSAGE = re.compile(
-    r"(?:\S*/)?(?:awk|bash|cat|dash|env|error|find|grep|head|ls|perl|sed|sh|ssh|stat|sudo|tail|test|timeout|warning): "
+    # A container has an option named env, so only the path tells the program from it.
+    r"(?:\S*/env: |(?:\S*/)?(?:awk|bash|cat|dash|error|find|grep|head|ls|perl|sed|sh|ssh|stat|sudo|tail|test|timeout"
+    r"|warning): )"
     r"|.*: (?:No such file or directory|Permission denied|Is a directory|Input/output error|command not found"
     r"|Transport endpoint is not connected|Connection refused|Software caused connection abort)$"
 )
+_KEY = re.compile(r"\s*[A-Za-z][a-z_.-]*\d*(?:\s*[:=]\s*|\s+)(?=\S)")
 _PERCENT = re.compile(r"(?:%[0-9A-Fa-f]{2})+")
 
 
@@ -46,9 +49,13 @@ class Source:
     def error(self, reason: str, line: int = 0) -> ParseError:
         """Return an error about line number *line* (from 1), or about the whole text if it is 0."""
         if line:
-            return ParseError(self.parser, reason, self.lines[line - 1], line)
+            return ParseError(self.parser, reason, self.excerpt(self.lines[line - 1]), line)
         beginning = next((text for text in self.lines if text.strip()), "")
-        return ParseError(self.parser, reason, beginning)
+        return ParseError(self.parser, reason, self.excerpt(beginning))
+
+    def excerpt(self, line: str) -> str:
+        """Return the part of *line* that an error quotes."""
+        return line
 
     def refuse_nothing(self) -> None:
         """Raise ParseError if the text is empty or only whitespace."""
@@ -83,6 +90,16 @@ class Source:
         if word not in choices:
             raise self.error(f"{what} is not one of {', '.join(choices)}", line)
         return choices[word]
+
+
+class ConfigurationFile(Source):
+    """A file that people edit. Any value or comment in it may be a secret, so an error quotes only the key."""
+
+    __slots__ = ()
+
+    def excerpt(self, line: str) -> str:
+        key = _KEY.match(line)
+        return f"{key[0]}…" if key else ""
 
 
 def percent_decoded(text: str) -> str:

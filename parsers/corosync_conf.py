@@ -23,7 +23,7 @@ from typing import Any
 from parsers import _corosync_tree
 from parsers._corosync_tree import Comment, Item, Section, Setting
 from parsers._shape import Info, shape
-from parsers._source import Source
+from parsers._source import ConfigurationFile
 from parsers.errors import ParseError
 
 __all__ = [
@@ -189,7 +189,7 @@ class CorosyncConf:
         if setting is None:
             return False
         if setting.value not in _FLAGS:
-            raise ParseError(NAME, "two_node is neither 0 nor 1", setting.raw, setting.line)
+            raise ParseError(NAME, "two_node is neither 0 nor 1", f"{setting.key}: …", setting.line)
         return _FLAGS[setting.value]
 
     @property
@@ -218,7 +218,7 @@ def read(text: str) -> CorosyncConf:
         ParseError: a line is not understood, a brace is missing, a top level section occurs twice, a required setting
             is missing or malformed, or two nodes have the same ID or name.
     """
-    source = Source(NAME, text)
+    source = ConfigurationFile(NAME, text)
     source.refuse_nothing()
     conf = CorosyncConf(_corosync_tree.read_items(source), text.endswith("\n"))
     seen: set[str] = set()
@@ -277,7 +277,7 @@ def _optional_integer(section: Section, key: str) -> int | None:
     if setting is None:
         return None
     if not _INTEGER.fullmatch(setting.value):
-        raise ParseError(NAME, f"{key} is not an integer", setting.raw or setting.value, setting.line)
+        raise ParseError(NAME, f"{key} is not an integer", f"{key}: …", setting.line)
     return int(setting.value)
 
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._shape import Info, as_object
-from parsers._source import Source
+from parsers._source import ConfigurationFile, Source
 
 NAME = "firewall_conf"
 info = Info("`cluster.fw` and `host.fw` file parser", ("file",))
@@ -103,7 +103,7 @@ def read(text: str) -> FirewallConf:
     Raises:
         ParseError: the text has no section.
     """
-    source = Source(NAME, text)
+    source = ConfigurationFile(NAME, text)
     source.refuse_nothing()
     source.refuse_complaint()
     sections, skipped = _sections(source)

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._shape import Info, as_object
-from parsers._source import Source, percent_decoded
+from parsers._source import ConfigurationFile, percent_decoded
 
 NAME = "guest_conf"
 info = Info("guest configuration file parser", ("file",), ("cat /etc/pve/qemu-server/100.conf",))
@@ -120,7 +120,7 @@ def read(text: str) -> GuestConf:
     Raises:
         ParseError: the text is an error message, or none of its lines is an option, a section or a comment.
     """
-    source = Source(NAME, text)
+    source = ConfigurationFile(NAME, text)
     source.refuse_complaint()
     main = current = _Section("")
     sections: dict[str, _Section] = {}

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._shape import Info, as_object
-from parsers._source import Source
+from parsers._source import ConfigurationFile, Source
 
 NAME = "network_interfaces"
 info = Info("`/etc/network/interfaces` file parser", ("file",))
@@ -67,7 +67,7 @@ def read(text: str) -> InterfacesFile:
     Raises:
         ParseError: an ``iface`` line has no name, or the text has no ``auto``, ``source`` or ``iface`` line.
     """
-    source = Source(NAME, text)
+    source = ConfigurationFile(NAME, text)
     source.refuse_nothing()
     source.refuse_complaint()
     auto: list[str] = []

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._shape import Info, as_object
-from parsers._source import Source, percent_decoded
+from parsers._source import ConfigurationFile, Source, percent_decoded
 
 NAME = "user_cfg"
 info = Info("`/etc/pve/user.cfg` file parser", ("file",), ("cat /etc/pve/user.cfg",))
@@ -62,7 +62,7 @@ def read(text: str) -> UserCfg:
     Raises:
         ParseError: the text is empty or an error message, a pool occurs twice, or a line is not understood.
     """
-    source = Source(NAME, text)
+    source = ConfigurationFile(NAME, text)
     source.refuse_nothing()
     source.refuse_complaint()
     pools: dict[str, Pool] = {}

@@ -39,6 +39,7 @@ from pvefleet.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
 from pvefleet.guests.inventory import Guest, GuestInventory
 from pvefleet.guests.locks.findings import lock_findings
 from pvefleet.guests.selector import Selection
+from pvefleet.node_runtime.allow_list.lines import without_digits
 
 _MAX_LISTED = 40
 """The maximum number of guests in the evidence of one finding."""
@@ -191,8 +192,12 @@ def _unparsable_config_findings(guest: Guest) -> Iterator[Finding]:
         yield GUEST_CONF_INVALID.finding(str(guest.vmid), message, evidence, node=guest.node, file=file)
     if odd:
         message = f"Proxmox VE ignores {count(len(odd), 'invalid line')} in the configuration of guest {guest.vmid}"
-        lines = [f"{path}, line {invalid.line}: {invalid.text.strip()[:_EXCERPT]!r}" for invalid in odd[:_MAX_LISTED]]
+        lines = [f"{path}, line {invalid.line}: {_excerpt(invalid.text)!r}" for invalid in odd[:_MAX_LISTED]]
         yield GUEST_CONF_INVALID.finding(str(guest.vmid), message, lines, node=guest.node, file=file)
+
+
+def _excerpt(line: str) -> str:
+    return without_digits(line).strip()[:_EXCERPT]
 
 
 def _unread(chosen: Sequence[Guest]) -> Iterator[Finding]:

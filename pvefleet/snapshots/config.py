@@ -13,6 +13,7 @@ from pvefleet.core.errors import SourceUnread, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.selection import require_guest_list, select_single_guest
+from pvefleet.node_runtime.allow_list.lines import without_digits
 from pvefleet.snapshots.report import SnapshotConfigReport
 
 CURRENT = "current"
@@ -35,8 +36,7 @@ def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool
     if guest.conf and name == CURRENT and snapshot is None:
         if diff:
             raise UsageError("--diff requires a snapshot name", hint=suggest(f"{PROGRAM} snapshot.list {guest.vmid}"))
-        options = sorted((key, "**********" if key == "cipassword" else value) for key, value in guest.conf.options)
-        return SnapshotConfigReport(*header, tuple(options), None, facts.taken_at)
+        return SnapshotConfigReport(*header, _shown(sorted(guest.conf.options)), None, facts.taken_at)
     if guest.conf is None or snapshot is None:
         reason = "the configuration could not be read" if guest.conf is None else f"there is no snapshot named {name}"
         raise UsageError(
@@ -44,7 +44,16 @@ def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool
         )
     saved_settings = restored_options(snapshot.options)
     changes = tuple(diff_options(restored_options(guest.conf.options), saved_settings)) if diff else None
-    return SnapshotConfigReport(*header, tuple(saved_settings), changes, facts.taken_at)
+    return SnapshotConfigReport(*header, _shown(saved_settings), changes, facts.taken_at)
+
+
+def _shown(options: Sequence[tuple[str, str]]) -> Options:
+    return tuple((key, _shown_value(key, value)) for key, value in options)
+
+
+def _shown_value(key: str, value: str) -> str:
+    """Return *value* as ``qm config`` does. A guest that was not given by its VMID or name has placeholders."""
+    return "**********" if key == "cipassword" else without_digits(value)
 
 
 def restored_options(options: Options) -> Sequence[tuple[str, str]]:
@@ -57,4 +66,4 @@ def diff_options(current: Sequence[tuple[str, str]], saved: Sequence[tuple[str, 
     before, after = set(current), set(saved)
     for key, value in sorted({*current, *saved}, key=lambda pair: (pair[0], pair in after)):
         if ((key, value) in before) != ((key, value) in after):
-            yield f"{'+' if (key, value) in after else '-'}{key}: {value}"
+            yield f"{'+' if (key, value) in after else '-'}{key}: {_shown_value(key, value)}"

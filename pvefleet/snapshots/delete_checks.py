@@ -34,6 +34,7 @@ from pvefleet.guests.replicas.snapshot_disks import (
     snapshots_on_all_disks,
 )
 from pvefleet.guests.storages import volumes_of
+from pvefleet.node_runtime.allow_list.guests import asks_to_keep
 from pvefleet.replication.run_checks import last_failure, run_blocker_findings
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.clocks import prune_clock
@@ -78,7 +79,7 @@ class Series:
         """
         if not self.has_name(snapshot.name):
             return False
-        return not any(line.strip().lower().startswith("keep") for line in snapshot.description.splitlines())
+        return not asks_to_keep(snapshot.description)
 
 
 def snapshots_outside(series: Series, guest: Guest) -> list[str]:

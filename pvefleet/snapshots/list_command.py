@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.cluster.nodes.outside_hosts import without_outside_disks
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS, SNAPSHOT_DESCRIPTIONS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
@@ -18,7 +18,7 @@ from pvefleet.snapshots.report import OrphansReport, SnapshotListReport
 def list_snapshots(fleet: Fleet, text: str) -> SnapshotListReport:
     """Return the snapshots of the guests that the selector *text* selects."""
     selector = parse(text)
-    facts = read_for_selector(fleet, selector, GUEST_CONFIGS, SNAPSHOT_SIZES)
+    facts = read_for_selector(fleet, selector, GUEST_CONFIGS, SNAPSHOT_DESCRIPTIONS, SNAPSHOT_SIZES)
     return snapshot_list(facts, selector, fleet.selected_node_names)
 
 

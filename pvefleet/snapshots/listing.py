@@ -17,6 +17,7 @@ from pvefleet.findings.guests import BACKUP_SNAPSHOT_LEFT, SNAPSHOT_TREE_BROKEN,
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import Selector
+from pvefleet.node_runtime.allow_list.lines import without_digits
 from pvefleet.snapshots.report import (
     GuestSnapshots,
     ListedSnapshot,
@@ -208,5 +209,5 @@ def _listed(
         snapstate=snapstate,
         at_work=guest.has_running_task if snapstate else None,
         origin=snapshot_origin(guest.type, snapshot.name),
-        description=snapshot.description,
+        description=without_digits(snapshot.description),
     )

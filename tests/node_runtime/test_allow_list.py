@@ -16,6 +16,7 @@ ALLOWED = [
     (VM, "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0,tag=7"),
     (VM, "option-of-a-later-version: 1"),
     (VM, "boot: "),
+    (VM, "meta: creation-qemu=10.0.2,ctime=1795000000,uid=abcdefghijklmnopqrst"),
     (VM, "[before-update]"),
     (VM, "#pvefleet restore test 0a1b removes guest 100 automatically"),
     (CT, "mp0: /srv/my data,mp=/data,backup=0"),
@@ -49,7 +50,7 @@ WITHHELD = [
         "lxc.mount.entry: //nas/a mnt cifs rw",
     ),
     (STORAGE, "\tapi-login kiwi", "\tapi-login <withheld>", None),
-    (STORAGE, "\tkiwi", "<withheld>", None),
+    (STORAGE, "\tkiwi", "\t<withheld>", None),
     (STORAGE, '\tencryption-key {"data":"kiwi"}', "\tencryption-key <withheld>", None),
     (
         "/etc/pve/user.cfg",

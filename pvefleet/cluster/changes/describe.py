@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass
 
 from pvefleet.cluster.changes.model import Change, Difference, changed_lines
 from pvefleet.facts.changes.items import ItemKind, Key, Value
+from pvefleet.node_runtime.allow_list.lines import SHOWN_PLACEHOLDER
 
 _LABELS = {
     ItemKind.GUEST: "configuration of guest {}",
@@ -26,11 +28,18 @@ _ABSENT = {
 
 @dataclass(frozen=True, slots=True)
 class Description:
-    """*item* is what has changed, and *summary* says how. *lines* start with ``-`` if they are the former or usual."""
+    """A change or a difference, for people.
+
+    Attributes:
+        item, summary: what has changed, and how.
+        lines: the former or usual lines start with ``-``.
+        command: shows the item on its node, if its content or a part of it is withheld.
+    """
 
     item: str
     summary: str
     lines: tuple[str, ...] = ()
+    command: str = ""
 
 
 def describe(suspect: Change | Difference, *, with_headings: bool = False) -> Description:
@@ -49,25 +58,52 @@ def describe(suspect: Change | Difference, *, with_headings: bool = False) -> De
         summary += "; the content also differs"
     else:
         summary = f"differs from {others}"
-    return Description(_label(key), summary, _lines(usual, value, with_headings))
+    lines = _lines(usual, value, with_headings)
+    if not lines and usual and value and None not in (usual.size, value.size) and usual.size != value.size:
+        summary += f" ({value.size} bytes instead of {usual.size})"
+    return Description(_label(key), summary, lines, _command(key, value, lines))
 
 
 def _describe_change(change: Change, with_headings: bool) -> Description:
     key, before, after = change.transition.key, change.transition.before, change.transition.after
     if not change.transition.origin:
-        summary = _one_line(key, after) if key.kind in _ABSENT else "modified; the former value is unknown"
-        return Description(_label(key), summary)
+        if key.kind in _ABSENT:
+            return Description(_label(key), _one_line(key, after))
+        return Description(_label(key), "modified; the former value is unknown", command=_command(key, after, ()))
     if key.kind in _ABSENT:
         return Description(_label(key), f"{_one_line(key, before)} -> {_one_line(key, after)}")
     lines = _lines(before, after, with_headings)
     if before is None or after is None:
-        return Description(_label(key), "deleted" if before else "created", lines)
-    parts = []
+        summary = "deleted" if before else "created"
+        if after and not lines and after.size is not None:
+            summary += f", {after.size} bytes"
+        return Description(_label(key), summary, lines, _command(key, after, lines))
+    parts, command = [], ""
     if before.checksum != after.checksum:
-        parts.append("changed" if lines else "changed; the content is not shown")
+        parts.append("changed" if lines else f"changed{_sizes(before, after)}")
+        command = _command(key, after, lines)
     if before.access and after.access and before.access != after.access:
         parts.append(f"{before.access} -> {after.access}")
-    return Description(_label(key), ", ".join(parts), lines)
+    return Description(_label(key), ", ".join(parts), lines, command)
+
+
+def _sizes(before: Value, after: Value) -> str:
+    if before.size is None or after.size is None:
+        return ""
+    if before.size == after.size:
+        return f", still {after.size} bytes"
+    return f", {before.size} -> {after.size} bytes"
+
+
+def _command(key: Key, value: Value | None, lines: tuple[str, ...]) -> str:
+    """Return the command that shows the present *value*, unless there is none or *lines* show the whole change."""
+    if value is None or (value.lines is not None and not any(SHOWN_PLACEHOLDER in line for line in lines)):
+        return ""
+    if key.kind is ItemKind.GUEST:
+        return f"cat /etc/pve/nodes/*/*/{key.name}.conf"
+    if key.kind is ItemKind.KERNEL:
+        return "cat /proc/cmdline"
+    return shlex.join(("cat", "-v", key.name))  # A binary file must not garble the terminal.
 
 
 def _label(key: Key) -> str:

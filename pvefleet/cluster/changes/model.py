@@ -9,16 +9,16 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from difflib import SequenceMatcher
 
-from pvefleet.facts.changes.file_content import SECRET
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, Value, is_same
 from pvefleet.facts.changes.scan_on_node import part_of
 from pvefleet.facts.changes.section import CHANGES, NodeChanges
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.node_runtime.allow_list.lines import without_digits
 
 _IDENTITY = re.compile(
     r"/etc/(?:hostname|mailname|machine-id|hostid|g?shadow|aliases\.db|ssh/ssh_host_.*|iscsi/initiatorname\.iscsi"
     r"|nvme/host(?:id|nqn)|ssl/.*snakeoil.*|kernel/proxmox-boot-uuids|corosync/qdevice/.*|multipath/(?:wwids|bindings))"
-    r"|/etc/(?:subscription|apt/auth\.conf\.d/(?:pve|ceph)\.conf)"
+    r"|/etc/(?:subscription|postfix/main\.cf|apt/auth\.conf\.d/(?:pve|ceph)\.conf)"
     r"|/root/\.ssh/(?:id_.*|known_hosts.*)"
 )
 """Every node has its own content in these files."""
@@ -130,7 +130,7 @@ def _without_identity(line: str, node: str, addresses: Mapping[str, str]) -> str
 
 
 def changed_lines(before: Value | None, after: Value | None, *, with_headings: bool = False) -> tuple[str, ...]:
-    """Return the removed and the added lines, with ``-`` and ``+``. Nothing is returned if either side is secret.
+    """Return the removed and the added lines, with ``-`` and ``+``. Nothing is returned if either side is withheld.
 
     *with_headings* puts the heading of their section before indented lines, with a space as its sign.
     """
@@ -147,4 +147,4 @@ def changed_lines(before: Value | None, after: Value | None, *, with_headings: b
             lines.append(f" {heading}")
         heading = ""
         lines += [f"-{line}" for line in removed] + [f"+{line}" for line in added]
-    return tuple(SECRET.sub("<secret>", line) for line in lines)
+    return tuple(map(without_digits, lines))

@@ -39,6 +39,7 @@ class ChangeRow:
         user, action: the user who changed a guest, and the type of the task or ``update``; empty if unknown.
         is_routine: only the modification time is known, and a backup, migration, snapshot, boot or package explains it.
         is_after_healthy: the change came after the last healthy state; false if that state is unknown.
+        command: shows the item on its node, if its content or a part of it is withheld; otherwise empty.
     """
 
     node: str
@@ -54,11 +55,16 @@ class ChangeRow:
     action: str = ""
     is_routine: bool = False
     is_after_healthy: bool = False
+    command: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class DifferenceRow:
-    """An item in which *node* differs from its *siblings*. Their *lines* start with ``-``, and its own with ``+``."""
+    """An item in which *node* differs from its *siblings*. Their *lines* start with ``-``, and its own with ``+``.
+
+    Attributes:
+        command: shows the item on *node*, if its content or a part of it is withheld; otherwise empty.
+    """
 
     node: str
     item_kind: ItemKind
@@ -67,6 +73,7 @@ class DifferenceRow:
     summary: str
     lines: tuple[str, ...]
     siblings: tuple[str, ...]
+    command: str = ""
 
 
 def timestamp(seconds: float) -> str:
@@ -111,7 +118,8 @@ def _row(change: Change) -> ChangeRow:
     if not transition.origin and transition.key.kind in (ItemKind.FILE, ItemKind.GUEST):
         text = replace(text, summary="modified")  # The report says once that former values are unknown.
     times = timestamp(transition.earliest), timestamp(transition.latest)
-    return ChangeRow(change.node, *transition.key, text.item, text.summary, text.lines, *times, transition.origin)
+    what = *transition.key, text.item, text.summary, text.lines
+    return ChangeRow(change.node, *what, *times, transition.origin, command=text.command)
 
 
 def _guest_row(change: Change, actions: Sequence[GuestAction]) -> ChangeRow:
@@ -156,7 +164,8 @@ def difference_rows(
             if (difference.key, difference.siblings[0], (node,)) not in reported:
                 reported.add((difference.key, node, difference.siblings))
                 text = describe(difference, with_headings=True)
-                yield DifferenceRow(node, *difference.key, text.item, text.summary, text.lines, difference.siblings)
+                what = *difference.key, text.item, text.summary, text.lines
+                yield DifferenceRow(node, *what, difference.siblings, text.command)
 
 
 def _without_common_items(states: Mapping[str, NodeChanges]) -> dict[str, NodeChanges]:

@@ -30,6 +30,7 @@ class _Entry:
     lead: str
     text: str
     lines: tuple[str, ...] = ()
+    command: str = ""
 
 
 def print_changes(report: ChangesReport, console: Console) -> None:
@@ -94,7 +95,9 @@ def _print_section(title: str, entries: Sequence[_Entry], console: Console, *, i
             console.print(Text.assemble(f"      {line[0]} ", text), soft_wrap=wide, overflow="fold")
         if 0 < len(lines) < len(entry.lines):
             console.print(Text(f"      and {count(len(entry.lines) - len(lines), 'more line')}", "unseen"))
-        is_shortened |= len(lines) < len(entry.lines)
+        if entry.command and (limit or wide):
+            console.print(Text(f"      to see it: {entry.command}", "unseen"), soft_wrap=True)
+        is_shortened |= len(lines) < len(entry.lines) or bool(entry.command and not limit)
     if len(shown) < len(entries):
         console.print(Text(f"  and {len(entries) - len(shown)} more", "unseen"))
     return is_shortened
@@ -139,7 +142,8 @@ def _change_entry(rows: Sequence[ChangeRow]) -> _Entry:
     notes += [f"at some time since {earliest}"] if earliest != at else []
     first = _short_time(min(row.latest for row in rows))
     notes += [f"first at {first}"] if first != at else []
-    return _Entry(at, f"{newest.item}{where}: {newest.summary}{''.join(f' ({note})' for note in notes)}", newest.lines)
+    text = f"{newest.item}{where}: {newest.summary}{''.join(f' ({note})' for note in notes)}"
+    return _Entry(at, text, newest.lines, newest.command)
 
 
 def _package_entry(rows: Sequence[ChangeRow | DifferenceRow], where: str) -> _Entry:
@@ -157,5 +161,5 @@ def _difference_entries(rows: Sequence[DifferenceRow], *, wide: bool) -> list[_E
             packages = [row for row in own if row.item_kind is ItemKind.PACKAGE]
             entries.append(replace(_package_entry(packages, ""), lead=node))
             own = [row for row in own if row.item_kind is not ItemKind.PACKAGE]
-        entries += [_Entry(node, f"{row.item}: {row.summary}", row.lines) for row in own]
+        entries += [_Entry(node, f"{row.item}: {row.summary}", row.lines, row.command) for row in own]
     return entries

@@ -16,6 +16,7 @@ from parsers.errors import ParseError
 from parsers.guest_conf import GuestConf
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.sources import Answers, Source, scaled_timeout
+from pvefleet.node_runtime.programs import python_program
 
 
 class DiskContent(StrEnum):
@@ -126,7 +127,7 @@ for my $queue (values %queues) {
     my $text = eval { extract($volid) };
     alarm 0;
     last if $expired;
-    my @lines = defined $text ? grep { /^(?!cipassword:)[a-z]|^#qmdump#|^\[/ } split(/\n/, $text) : $@ =~ /(.+)/;
+    my @lines = defined $text ? grep { /^[a-z]|^#qmdump#|^\[/ } split(/\n/, $text) : $@ =~ /(.+)/;
     syswrite(STDOUT, join("\n", (defined $text ? "\@config " : "\@error ") . $volid, @lines, ""));
   }
   exit;
@@ -148,10 +149,12 @@ def archive_configs_source(volids: Sequence[str]) -> Source:
     """Return the source that reads the configurations in the backups *volids*."""
     seconds = _ARCHIVE_SECONDS + 10 + len(volids) // 2
     command = shlex.join(("perl", "-e", _EXTRACT, "--", str(_WORKERS)))
+    program = python_program("pvefleet.node_runtime.allow_list.guest_program", "print_backup_configs()")
     # After a timeout, the configurations that were read until then are still valid.
     shell = f"""\
-timeout -k 1 {scaled_timeout(seconds)} {command} {scaled_timeout(_ARCHIVE_SECONDS)} {shlex.join(volids)}
+text=$(timeout -k 1 {scaled_timeout(seconds)} {command} {scaled_timeout(_ARCHIVE_SECONDS)} {shlex.join(volids)})
 status=$?
+[ -z "$text" ] || printf '%s\\n' "$text" | python3 -I -S -c {shlex.quote(program)} || exit
 case $status in 124 | 137) ;; *) exit $status ;; esac
 """
     return Source(_NAME, shell, seconds + 5, needs_pmxcfs=True)

@@ -21,6 +21,8 @@ is_missing() {
 }
 while read -r source target type options _ || [ -n "$source" ]; do
   case $source in '' | '#'*) continue ;; /dev/*) [ ! -e "$source" ] || printf 'device %s\n' "$source" ;; esac
+  # A URL or a share can contain a login.
+  case $source in /[!/]*) ;; *://* | *[!A-Za-z0-9_./:=\"\\-]*) source='<withheld>' ;; esac
   kept=
   for option in nofail noauto _netdev x-systemd.automount; do
     case ,$options, in *,$option,*) kept=$kept,$option ;; esac

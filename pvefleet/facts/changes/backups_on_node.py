@@ -50,7 +50,7 @@ def _files(backup: Path) -> Iterator[tuple[Key, Value]]:
         if not path.startswith("/etc/") or is_volatile(path):
             continue
         if path.startswith("/etc/pve/"):
-            yield key_of_file(path), file_value(path, location.read_bytes(), is_readable=True)
+            yield key_of_file(path), file_value(path, location.read_bytes())
         else:
             key, value = host_item(path, location, location.lstat())
             yield key, replace(value, access="", changed_at=0.0)

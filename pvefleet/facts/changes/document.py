@@ -19,7 +19,7 @@ from pvefleet.facts.changes.items import (
     is_same,
 )
 
-FORMAT = 1
+FORMAT = 2
 _TIMES = ("now", "since", "recorded_since", "healthy_at")
 
 
@@ -58,7 +58,7 @@ def decode(text: str | bytes) -> NodeChanges:
     """Reverse :func:`encode`. Raise ValueError for any other text."""
     try:
         data = json.loads(text)
-        if data["format"] != FORMAT:
+        if data["format"] not in (1, FORMAT):
             raise ValueError(f"format {data['format']} needs a newer pvefleet")
         now, since, recorded_since, healthy_at = (float(data[name]) for name in _TIMES)
         backups, items = tuple(map(float, data["backups"])), decode_items(data["items"])

@@ -44,15 +44,17 @@ class Value:
 
     Attributes:
         checksum: identifies the content. It is never shown, because the content may be a short password.
-        lines: the content without comments and secrets; None if only the checksum may leave the node.
+        lines: the content that the allow list admits; None if the format is not on that list.
         access: the permissions, owner and group, such as ``0644 root:root``; empty if they are unknown.
         changed_at: when the item got this value, in seconds since the epoch; 0 if that is unknown.
+        size: the bytes of a regular file; None for other items, or if the size was not recorded.
     """
 
     checksum: str
     lines: tuple[str, ...] | None = None
     access: str = ""
     changed_at: float = 0.0
+    size: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +90,7 @@ def checksum_of(data: bytes) -> str:
 
 
 def plain_value(lines: Iterable[str], changed_at: float = 0.0) -> Value:
-    """Return the value that consists of *lines*, which contain no secret."""
+    """Return the value that consists of *lines*."""
     lines = tuple(lines)
     return Value(checksum_of("\n".join(lines).encode(errors="replace")), lines, changed_at=changed_at)
 
@@ -104,15 +106,16 @@ def is_same(first: Value | None, second: Value | None) -> bool:
 
 def encode_value(value: Value | None) -> list[Any] | None:
     """Return *value* for a JSON document."""
-    return [value.checksum, value.lines, value.access, value.changed_at] if value else None
+    return [value.checksum, value.lines, value.access, value.changed_at, value.size] if value else None
 
 
 def decode_value(data: Any) -> Value | None:
     """Reverse :func:`encode_value`."""
     if data is None:
         return None
-    checksum, lines, access, changed_at = data
-    return Value(str(checksum), None if lines is None else tuple(map(str, lines)), str(access), float(changed_at))
+    checksum, lines, access, changed_at, *size = data  # Format 1 has no size.
+    lines = None if lines is None else tuple(map(str, lines))
+    return Value(str(checksum), lines, str(access), float(changed_at), *(int(n) for n in size if n is not None))
 
 
 def encode_items(items: dict[Key, Value]) -> list[Any]:

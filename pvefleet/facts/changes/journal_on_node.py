@@ -9,12 +9,14 @@ from __future__ import annotations
 import fcntl
 import gzip
 import json
+import re
 import zlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from pvefleet.facts.changes.file_content import allowed_value
 from pvefleet.facts.changes.items import (
     ItemKind,
     Key,
@@ -32,10 +34,11 @@ from pvefleet.node_runtime.durable_files import replace_file
 DIRECTORY = "var/lib/pvefleet/changes"
 """Outside the black box, which operators copy and share: the record has checksums of secrets."""
 _AGENT_LOCK = "var/lib/pvefleet/agent/version"
-FORMAT = 1
+FORMAT = 2
 KEPT_SECONDS = 30 * 86_400
 MAX_BYTES = 2_000_000
 _SETTLED_SECONDS = 2.0
+_OLD_PLACEHOLDER = re.compile(r"<secret:([0-9a-f]+)>")
 _VALUES, _TIMES = "changes.json.gz", "changes-times.json"
 """The times are in a file of their own, so that the large file is written only after a change."""
 
@@ -52,7 +55,7 @@ class ChangeJournal:
         since: the record has every change after this time.
         read_at: when each part of the scan was last read.
         history: for each change, the last observation before it and the first after it.
-        written_at: identifies the file of values that was loaded.
+        written_at: identifies the file of values that was loaded; 0 if that file must be written again.
     """
 
     since: float = 0.0
@@ -65,7 +68,8 @@ class ChangeJournal:
     def settled_files(self) -> dict[Key, Value]:
         """Return the files that had not been written just before the last scan, so that their times identify them."""
         limit = self.read_at.get("files", 0.0) - _SETTLED_SECONDS
-        return {key: value for key, value in self.items.items() if 0 < value.changed_at < limit}
+        files = ((key, value) for key, value in self.items.items() if value.size is not None)
+        return {key: value for key, value in files if 0 < value.changed_at < limit}
 
     def observations(self, present: Mapping[Key, Value]) -> Iterator[Observation]:
         """Yield all that the record knows about its own items and the *present* ones."""
@@ -79,7 +83,7 @@ def load(root: Path) -> ChangeJournal:
     """Return the node's record, which is empty without the agent. Raise ValueError if it is unreadable."""
     try:
         stored = json.loads(gzip.decompress((root / DIRECTORY / _VALUES).read_bytes()))
-        if stored["format"] != FORMAT:
+        if stored["format"] not in (1, FORMAT):
             raise NewerFormat(f"format {stored['format']} needs a newer pvefleet")
         history = tuple(
             Observation(Key(ItemKind(kind), name), float(at), decode_value(value), "agent")
@@ -89,13 +93,27 @@ def load(root: Path) -> ChangeJournal:
         read_at = {str(part): float(at) for part, at in times["read_at"].items()}
         items = decode_items(stored["items"])
         since, healthy_at = float(stored["since"]), float(times["healthy_at"])
-        return ChangeJournal(since, healthy_at, read_at, items, history, float(stored["written_at"]))
+        journal = ChangeJournal(since, healthy_at, read_at, items, history, float(stored["written_at"]))
+        return journal if stored["format"] == FORMAT else _from_format_1(journal)
     except FileNotFoundError:
         return ChangeJournal()
     except NewerFormat:
         raise
     except (OSError, EOFError, ValueError, zlib.error, LookupError, TypeError, AttributeError) as error:
         raise ValueError(f"/{DIRECTORY}/{_VALUES} is unreadable: {error}") from error
+
+
+def _from_format_1(journal: ChangeJournal) -> ChangeJournal:
+    """Return *journal* without the lines that the allow list does not admit. Format 1 had those of most files."""
+
+    def allowed(key: Key, value: Value) -> Value:
+        if value.lines:
+            value = replace(value, lines=tuple(_OLD_PLACEHOLDER.sub(r"<withheld-\1>", line) for line in value.lines))
+        return allowed_value(key, value)
+
+    items = {key: allowed(key, value) for key, value in journal.items.items()}
+    history = tuple(replace(seen, value=seen.value and allowed(seen.key, seen.value)) for seen in journal.history)
+    return replace(journal, items=items, history=history, written_at=0.0)
 
 
 def _newer_times(root: Path, stored: dict[str, Any]) -> dict[str, Any]:
@@ -116,8 +134,9 @@ def updated(
     for key in sorted(old.items.keys() | values.keys()):
         before, after = old.items.get(key), values.get(key)
         if is_same(before, after):
-            if before:
-                values[key] = before  # A file that was only written again keeps the time of its last change.
+            if before and after:
+                # A file that was only written again keeps the time of its last change.
+                values[key] = replace(after, changed_at=before.changed_at)
         elif read_at := old.read_at.get(part_of(key)):
             history += (Observation(key, read_at, before, "agent"), Observation(key, now, after, "agent"))
     healthy_at = now if is_healthy else old.healthy_at
@@ -149,7 +168,7 @@ def record(root: Path, now: float, *, is_healthy: bool) -> None:
         directory.mkdir(mode=0o700, exist_ok=True)
         new = updated(old, items, read_parts, now, is_healthy=is_healthy)
         times = {"healthy_at": new.healthy_at, "read_at": new.read_at}
-        if old.since and (new.items, new.history) == (old.items, old.history):
+        if old.written_at and (new.items, new.history) == (old.items, old.history):
             text = json.dumps(times | {"written_at": old.written_at})
             replace_file(directory / _TIMES, text.encode(), temporary=directory / "half")
         else:

@@ -6,9 +6,10 @@ import gzip
 import hashlib
 import re
 import stat
-import time
+import zlib
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import datetime
 from pathlib import Path
 
 from pvefleet.facts.changes.items import ItemKind, Key, Observation, Value, plain_value
@@ -18,7 +19,8 @@ _VERIFIED = re.compile(r".*(?:pve|proxmox|corosync|qemu|lxc|openssh|zfs|lvm2|ifu
 _PROGRAM = re.compile(r"(?:usr/)?(?:s?bin|lib|libexec|share/(?:perl5|lxc))/(?!modules/|firmware/).*")
 _MAX_VERIFIED_BYTES = 200_000_000
 _UNPACK_SECONDS = 2.0
-_LOG_LINE = re.compile(r"(\S+ \S+) (install|upgrade|remove) ([^\s:]+)\S* (\S+) (\S+)")
+_MAX_LOG_BYTES, _MAX_LOGGED_ACTIONS = 5_000_000, 10_000
+_LOG_LINE = re.compile(r"^([\d-]{10} [\d:]{8}) (install|upgrade|remove) ([^\s:]+)(?::\S+)? (\S+) (\S+)$", re.MULTILINE)
 
 
 def installed_packages(root: Path) -> Iterator[tuple[Key, Value]]:
@@ -58,21 +60,38 @@ def changed_package_files(root: Path) -> Iterator[tuple[Key, Value]]:
                     yield key, Value(found[:12], (f"differs from {package}",), changed_at=status.st_ctime)
 
 
-def logged_versions(root: Path, since: float) -> Iterator[Observation]:
-    """Yield the versions before and after each action in dpkg's logs, which are rotated every month."""
+def logged_versions(root: Path, since: float, now: float) -> tuple[list[Observation], float]:
+    """Return the versions before and after each action in dpkg's logs, and the time from which they are complete.
+
+    The logs are rotated every month. Of a huge log, only the end is read.
+    """
+    actions, is_complete = list[tuple[str, ...]](), True
     for name in ("dpkg.log.2.gz", "dpkg.log.1", "dpkg.log"):
-        with suppress(OSError, EOFError):
-            data = (root / "var/log" / name).read_bytes()
-            text = (gzip.decompress(data) if name.endswith(".gz") else data).decode(errors="replace")
-            for match in filter(None, map(_LOG_LINE.fullmatch, text.splitlines())):
-                with suppress(ValueError):
-                    yield from _versions(match, since)
+        with suppress(OSError, EOFError, zlib.error):
+            data, is_whole = _end_of_log(root / "var/log" / name)
+            if not is_whole:
+                actions, is_complete = [], False
+            actions += _LOG_LINE.findall(data.decode(errors="replace"))
+    is_complete &= len(actions) <= _MAX_LOGGED_ACTIONS
+    observations = [seen for action in actions[-_MAX_LOGGED_ACTIONS:] for seen in _versions(*action)]
+    complete_since = 0.0 if is_complete else min((seen.at for seen in observations), default=now)
+    return [seen for seen in observations if seen.at >= since], complete_since
 
 
-def _versions(match: re.Match[str], since: float) -> Iterator[Observation]:
-    logged, action, package, old, new = match.groups()
-    at, key = time.mktime(time.strptime(logged, "%Y-%m-%d %H:%M:%S")), Key(ItemKind.PACKAGE, package)
-    if at >= since:
+def _end_of_log(log: Path) -> tuple[bytes, bool]:
+    """Return the end of *log*, and whether that is all of it. The end of a huge compressed log is out of reach."""
+    if log.suffix == ".gz":
+        with gzip.open(log) as packed:
+            data = packed.read(_MAX_LOG_BYTES)
+        return (data, True) if len(data) < _MAX_LOG_BYTES else (b"", False)
+    with log.open("rb") as file:
+        start = file.seek(max(0, log.stat().st_size - _MAX_LOG_BYTES))
+        return file.read(_MAX_LOG_BYTES), start == 0
+
+
+def _versions(logged: str, action: str, package: str, old: str, new: str) -> Iterator[Observation]:
+    with suppress(ValueError):
+        at, key = datetime.fromisoformat(logged).timestamp(), Key(ItemKind.PACKAGE, package)
         # After a removal, the log of an installation has the version of the remaining configuration files.
         yield Observation(key, at, None if action == "install" else plain_value([old]), "dpkg")
         yield Observation(key, at, None if action == "remove" else plain_value([new], at), "dpkg")

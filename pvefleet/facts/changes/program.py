@@ -32,7 +32,10 @@ def node_report(root: Path, now: float) -> NodeChanges:
     unread |= unread_record
     since = (journal.healthy_at or now) - journal_on_node.KEPT_SECONDS
     installed_at = _installation_time(items)
-    observations = [*journal.observations(items), *logged_versions(root, max(since, installed_at))]
+    logged, logged_since = logged_versions(root, max(since, installed_at), now)
+    observations = [*journal.observations(items), *logged]
+    if logged_since > since:
+        unread["dpkg's log"] = "it is too long, so only its end was read"
     backups = recent_backups(root, since)
     for at, backup in list(backups.items()):
         try:

@@ -12,10 +12,11 @@ import stat
 import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, suppress
+from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
 
-from pvefleet.facts.changes.file_content import file_value, is_volatile, key_of_file, without_secrets
+from pvefleet.facts.changes.file_content import COMMAND_LINE, allowed_value, file_value, is_volatile, key_of_file
 from pvefleet.facts.changes.items import ItemKind, Key, Value, checksum_of, plain_value
 from pvefleet.facts.changes.packages_on_node import changed_package_files, installed_packages
 
@@ -28,7 +29,7 @@ _SINGLE_PATHS = (
     *("/var/log/pve", "/var/log/pve/tasks", "/var/log/pveproxy", "/var/log/corosync", "/var/log/vzdump"),
 )
 """Outside /etc, the services of a node depend on these files, and on the permissions of these directories."""
-_MAX_FILES, _MAX_READ_BYTES = 20_000, 1_000_000
+_MAX_FILES, _MAX_READ_BYTES, _MAX_TOTAL_BYTES = 20_000, 1_000_000, 300_000_000
 _UNIT_LINK = re.compile(r"/etc/systemd/system/(?:(?P<target>[^/]+\.(?:wants|requires))/)?(?P<unit>[^/]+)")
 _DATABASE, _FILE_TYPE = "var/lib/pve-cluster/config.db", 8
 _IGNORED_MOUNT = re.compile(
@@ -81,7 +82,7 @@ def _host_files(root: Path, known: Mapping[Key, Value]) -> Items:
     mounts = _mount_table(root)
     foreign = {"/etc/pve", *(path for path, _, kind, _ in mounts if re.match(r"fuse|nfs|cifs|smb|ceph|autofs", kind))}
     pending = [(path, False) for path in _SINGLE_PATHS] + [(path, True) for path in _TREES]
-    count = 0
+    count = read_bytes = 0
     while pending:
         path, is_recursive = pending.pop()
         if is_volatile(path) or any(f"{path}/".startswith(f"{mount}/") for mount in foreign):
@@ -94,8 +95,10 @@ def _host_files(root: Path, known: Mapping[Key, Value]) -> Items:
             value = known.get(key := Key(ItemKind.FILE, path))
             if value and stat.S_ISREG(status.st_mode) and value.changed_at == status.st_ctime:
                 yield key, value
-            else:
+            elif (read_bytes := read_bytes + min(status.st_size, _MAX_READ_BYTES)) <= _MAX_TOTAL_BYTES:
                 yield host_item(path, location, status)
+            else:
+                raise ValueError(f"the files in /etc and /usr/local have more than {_MAX_TOTAL_BYTES // 10**6} MB")
             if is_recursive and stat.S_ISDIR(status.st_mode):
                 pending += [(f"{path}/{entry.name}", True) for entry in location.iterdir()]
 
@@ -118,8 +121,7 @@ def host_item(path: str, location: Path, status: os.stat_result) -> tuple[Key, V
         return key, Value(checksum_of(kind.encode()), (kind,), access, changed_at if is_access_changed else 0.0)
     with location.open("rb") as file:
         data = file.read(_MAX_READ_BYTES)
-    is_readable = bool(status.st_mode & stat.S_IROTH) and not path.startswith(("/root/", "/usr/", "/var/"))
-    return key, file_value(path, data, is_readable=is_readable, access=access, changed_at=changed_at)
+    return key, replace(file_value(path, data, access=access, changed_at=changed_at), size=status.st_size)
 
 
 @cache
@@ -145,14 +147,14 @@ def _cluster_files(root: Path) -> Items:
             names.append(directory_name)
         path = "/".join(("/etc/pve", *reversed(names)))
         if kind == _FILE_TYPE and not is_volatile(path):
-            yield key_of_file(path), file_value(path, bytes(data or b""), is_readable=True, changed_at=mtime)
+            yield key_of_file(path), file_value(path, bytes(data or b""), changed_at=mtime)
 
 
 def _kernel(root: Path) -> Items:
     yield Key(ItemKind.KERNEL, "release"), plain_value([(root / "proc/sys/kernel/osrelease").read_text().strip()])
     options = (root / "proc/cmdline").read_text(errors="replace").split()
-    chosen = (without_secrets(option) for option in options if not option.startswith(("BOOT_IMAGE=", "initrd=")))
-    yield Key(ItemKind.KERNEL, "command line"), plain_value(chosen)
+    chosen = (option for option in options if not option.startswith(("BOOT_IMAGE=", "initrd=")))
+    yield COMMAND_LINE, allowed_value(COMMAND_LINE, plain_value(chosen))
 
 
 def _mount_table(root: Path) -> list[tuple[str, str, str, str]]:
@@ -164,7 +166,8 @@ def _mount_table(root: Path) -> list[tuple[str, str, str, str]]:
 def _mounts(root: Path) -> Items:
     for path, source, kind, mode in _mount_table(root):
         if not _IGNORED_MOUNT.fullmatch(path):
-            yield Key(ItemKind.MOUNT, path), plain_value([f"{without_secrets(source)} {kind} {mode}"])
+            key = Key(ItemKind.MOUNT, path)
+            yield key, allowed_value(key, plain_value([f"{source} {kind} {mode}"]))
 
 
 def _interfaces(_root: Path) -> Items:

@@ -6,6 +6,8 @@ three times in a cluster of any size, and tolerates the failure of one speaker. 
 members (it is standalone, or the format is unknown) reads everything. If files are still missing, because neither
 speaker was reached or a member list is stale, :mod:`pvefleet.facts.follow_up_poll` reads everything from one node.
 
+The files pass the allow list on the node.
+
 Callers that do not compare the nodes' copies use :data:`NO_DUPLICATES_SOURCE`, with which the speakers skip the files
 that other members read.
 """
@@ -14,6 +16,7 @@ from __future__ import annotations
 
 import io
 import re
+import shlex
 import tarfile
 import zlib
 from collections.abc import Callable
@@ -27,8 +30,10 @@ from parsers.ha_resources_cfg import HaResource
 from parsers.task_index import Task
 from parsers.user_cfg import Pool
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.allow_list.guest_program import rewritten_archive
+from pvefleet.node_runtime.programs import python_program
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,8 +105,7 @@ configs() {
 """
 """A shell function: ``configs DIRECTORY`` lists the configurations in a directory of /etc/pve while it may change."""
 
-# A directory that cannot be listed fails the source, so that it is not mistaken for one without guests. gzip -1 is
-# worthwhile because thousands of configurations are similar and the connection to a node may be slow.
+# A directory that cannot be listed fails the source, so that it is not mistaken for one without guests.
 _READ = """\
 cd /etc/pve || exit 3
 own=$(readlink local) && own=${{own#nodes/}} && [ -n "$own" ] || exit 3
@@ -118,7 +122,7 @@ for name in $names; do
 done
 echo "$scope $own"
 [ -n "$found" ] || exit 0
-exec tar -c --use-compress-program='gzip -1' -f - -- $found
+FILTER={program} exec tar -c --use-compress-program='python3 -I -S -c "$FILTER"' -f - -- $found
 """
 
 EXIT_IF_MISSING = """\
@@ -132,7 +136,7 @@ there() {
 _POOLS = f"""\
 cd /etc/pve || exit 3
 {EXIT_IF_MISSING}there . user.cfg
-grep '^pool:' user.cfg || [ $? = 1 ]"""
+sed -n 's/^\\(pool:[^:]*:\\)[^:]*/\\1/p' user.cfg"""
 _RESOURCES = f"""\
 cd /etc/pve || exit 3
 {EXIT_IF_MISSING}there . ha
@@ -159,9 +163,23 @@ done
 TASKS_SOURCE = Source("guest-tasks", LIVE_TASKS, 3, quick=True)
 
 
-def _source(name: str, *, online: str = ONLINE_MEMBERS, speaker: str = _ALL_NODES) -> Source:
-    text = _READ.format(online=online, all_nodes=_ALL_NODES, speaker=speaker)
+def _source(
+    name: str, *, online: str = ONLINE_MEMBERS, speaker: str = _ALL_NODES, descriptions: bool = False, guest: str = ""
+) -> Source:
+    program = python_program(rewritten_archive.__module__, f"compress_archive({descriptions}, {guest!r})")
+    text = _READ.format(online=online, all_nodes=_ALL_NODES, speaker=speaker, program=shlex.quote(program))
     return Source(name, text, 10, needs_pmxcfs=True)
+
+
+def with_named_items(*, descriptions: bool = False, guest: str = "") -> Section:
+    """Return a section to request with GUEST_CONFIGS, for what the operator has asked to see.
+
+    Args:
+        descriptions: also read the descriptions of snapshots.
+        guest: the VMID or name of a guest whose configuration is read completely.
+    """
+    source = _source(_NAME, descriptions=descriptions, guest=guest)
+    return Section("guest-configs-named", (source,), notes_only=True, is_variant=True)
 
 
 SOURCES = (
@@ -174,6 +192,7 @@ NO_DUPLICATES_SOURCE = _source(_NAME, speaker=_ALL_BUT_MEMBERS)
 """Replaces ``guest-configs``, and reads only the files of offline nodes more than once."""
 ALL_NODES_SOURCE = _source("guest-configs-all", online="online=\n")
 """Reads the files of all nodes from one node. Its answer replaces that of ``guest-configs``."""
+SNAPSHOT_DESCRIPTIONS = with_named_items(descriptions=True)
 
 _TYPES = {"qemu-server": "qemu", "lxc": "lxc"}
 _VMID = re.compile(r"[1-9][0-9]{2,8}")
@@ -217,7 +236,7 @@ def own_files(answers: Answers, name: str, wanted: str) -> Seen[tuple[OwnFile, .
 
 
 def rewrite_archive(stdout: bytes, change: Callable[[bytes], bytes]) -> bytes:
-    """Return an answer of ``guest-configs`` with *change* applied to each file, as recordings do to hide passwords.
+    """Return an answer of ``guest-configs`` with *change* applied to each file, as recordings do.
 
     An incomplete archive loses its content and remains incomplete.
     """
@@ -225,18 +244,10 @@ def rewrite_archive(stdout: bytes, change: Callable[[bytes], bytes]) -> bytes:
     if not packed:
         return stdout
     try:
-        original = _unpacked(packed)
-        members = _members(original)
-    except ParseError:
+        archive = rewritten_archive(_unpacked(packed), lambda _name, content: change(content))
+    except (ParseError, tarfile.TarError):
         return head + end + packed[:_GZIP_HEADER]
-    archive = bytearray()
-    for member in members:
-        content = change(original[member.offset_data : member.offset_data + member.size])
-        member.size = len(content)
-        archive += member.tobuf(tarfile.GNU_FORMAT) + content + bytes(-len(content) % tarfile.BLOCKSIZE)
-    archive += bytes(2 * tarfile.BLOCKSIZE)
-    compressor = zlib.compressobj(1, wbits=31)
-    return head + end + compressor.compress(archive) + compressor.flush()
+    return head + end + zlib.compress(archive, 1, wbits=31)
 
 
 def _pools(text: str) -> tuple[Pool, ...]:
@@ -343,7 +354,7 @@ def _parsed(content: bytes) -> tuple[GuestConf | None, str]:
         return guest_conf.read(content.decode("utf-8", "replace")), ""
     except ParseError as error:
         place = f"line {error.line}: " if error.line else ""
-        return None, f"{place}{error.reason}: {error.excerpt.strip()!r}"
+        return None, f"{place}{error.reason}" + (f": {error.excerpt.strip()!r}" if error.excerpt else "")
 
 
 GUEST_CONFIGS = ParsedSection("guest-configs", SOURCES, parse_guest_facts)

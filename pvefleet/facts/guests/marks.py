@@ -43,14 +43,17 @@ class GuestMarks:
 NAME = "guest-marks"
 _IDENTITY = "name|hostname|meta|smbios1|net[0-9]+"
 MARKED = rf"^(lock|template|startup|parent|snapstate|snaptime|vmstate|{_IDENTITY}): |^\[|^# *[Kk][Ee][Ee][Pp]"
-# Each snapshot repeats the guest's identity, and these lines are dropped.
+# Each snapshot repeats the guest's identity, and these lines are dropped. So is free text.
 _MARKS = rf"""
 cd /etc/pve/local/ || exit 3
 {guest_configs.CONFIGS}found=$(configs qemu-server && configs lxc) || exit 3
 [ -n "$found" ] || exit 0
 echo "$found"
 grep -HsE '{MARKED}' -- $found |
-  awk -F : '$1 != file {{ file = $1; old = 0 }} $2 ~ /^\[/ {{ old = 1 }} !old || $2 !~ /^({_IDENTITY})$/'
+  awk -F : '$1 != file {{ file = $1; old = 0 }} $2 ~ /^\[/ {{ old = 1 }} old && $2 ~ /^({_IDENTITY})$/ {{ next }}
+    $2 ~ /^#/ {{ print $1 ":#keep"; next }}
+    $2 == "smbios1" {{ if (match($0, /uuid=[0-9A-Fa-f-]+/)) print $1 ":smbios1: " substr($0, RSTART, RLENGTH); next }}
+    {{ print }}'
 """
 # Usually nothing is being replicated, and then this is one short command.
 _SYNCING = f"grep -s '\"pid\"' {STATE} || exit 0\n{PROCESSES}"
@@ -89,7 +92,7 @@ def _conf(text: str) -> tuple[GuestConf | None, str]:
     try:
         return guest_conf.read(text), ""
     except ParseError as error:
-        return None, f"{error.reason}: {error.excerpt.strip()!r}"
+        return None, error.reason
 
 
 def _syncing(text: str) -> frozenset[int]:

@@ -11,6 +11,7 @@ import binascii
 import hashlib
 import io
 import re
+import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
@@ -29,6 +30,8 @@ from pvefleet.facts.sources import CAN_LIST, Answers, Source, read_once
 from pvefleet.facts.storage import zfs
 from pvefleet.facts.storage.implied import with_local
 from pvefleet.facts.storage.zfs_pools import STATES_SOURCE, imported_pools
+from pvefleet.node_runtime.allow_list.cluster_formats import STORAGE
+from pvefleet.node_runtime.programs import python_program
 
 T = TypeVar("T")
 
@@ -185,8 +188,19 @@ _REPLICATION_SNAPSHOT = re.compile(r"__replicate_[0-9]+-[0-9]+_[0-9]+__")
 # Whether the guest's node still has a disk decides whether a replica is a second copy or the last one.
 _POOL_OR_DISK = re.compile(r"^[^/]+$|/(vm|base|subvol|basevol)-[0-9]+-[^/]*$")
 
+# Usually all lines are allowed, and grep proves that much faster than Python starts.
+_ALLOWED_LINES = "|".join(pattern for pattern in STORAGE.allowed if "(?P<" not in pattern)
+_STORAGE_FILTER = python_program("pvefleet.node_runtime.allow_list.storage_program", "print_storages()")
+_ALLOWED_STORAGES = f"""\
+storages=$({read_once(_STORAGES)}) || return
+LC_ALL=C grep -qvxP {shlex.quote(f"(?!.*#)(?:{_ALLOWED_LINES}|)")} <<END
+$storages
+END
+[ $? != 1 ] || {{ printf '%s\\n' "$storages"; return; }}
+printf '%s\\n' "$storages" | python3 -I -S -c {shlex.quote(_STORAGE_FILTER)}"""
+
 STORAGES_SOURCE = Source(
-    "replication-storages", _if_exists(_STORAGES, read_once(_STORAGES)), 3, needs_pmxcfs=True, quick=True, inline=True
+    "replication-storages", _if_exists(_STORAGES, _ALLOWED_STORAGES), 3, needs_pmxcfs=True, quick=True, inline=True
 )
 CONFIG_SOURCES = (
     Source(

@@ -102,7 +102,7 @@ _MAPPINGS = f"""
 for kind in {" ".join(_KINDS)}; do
   [ -e "/etc/pve/mapping/$kind.cfg" ] || continue
   text=$({read_once("/etc/pve/mapping/")}"$kind.cfg") || exit
-  printf '%s\\n' "$text" | sed "s/^/$kind /"
+  printf '%s\\n' "$text" | sed -nE "s/^([A-Za-z][^ ]*|\\s+(map|live-migration-capable)\\b.*)\\s*\\$/$kind &/p"
 done
 """
 

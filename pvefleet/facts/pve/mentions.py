@@ -20,7 +20,7 @@ class Mention:
     Attributes:
         file: the path below /etc/pve.
         section: the header of the section that contains the line; empty outside any section.
-        text: the line; for an SSH key, only the part that names its owner.
+        text: a header, a list of nodes, or the owner of an SSH key; otherwise ``line 7 names pve01``.
     """
 
     file: str

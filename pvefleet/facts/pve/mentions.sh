@@ -1,6 +1,6 @@
 # Print the directories in /etc/pve/nodes, and each line of the configuration that names a node. It has no arguments.
 #
-# Only the comment of an authorized key and the host names of a known_hosts line are sent; neither is secret.
+# A line is sent only if it is a header or a list of nodes. Of any other line, only the number and the names are sent.
 
 cd /etc/pve || exit 3
 directories=$(ls nodes) || exit 3
@@ -18,9 +18,17 @@ case $(echo firewall/*.fw) in *"*"*) ;; *) set -- "$@" firewall/*.fw ;; esac
 exec awk -v names="$(echo $names $directories)" '
 BEGIN { gsub(/ /, "|", names); known = "(^|[^A-Za-z0-9-])(" names ")($|[^A-Za-z0-9-])" }
 FNR == 1 { section = "" }
-/^[^ \t#]/ && (/^\[/ || FILENAME !~ /fw$/) { section = $0 }
-{
-  text = $0
-  if (FILENAME ~ /^priv/) { text = FILENAME ~ /keys$/ ? $(NF) : $1; section = "" }
+/^[^ \t#]/ && FILENAME !~ /fw$/ { section = "" }
+FILENAME !~ /^(priv|datacenter|user)/ && match($0, /^\[[A-Za-z0-9_. -]+\]|^[a-z-]+: *[A-Za-z0-9_.:-]+$/) {
+  if (/^\[/ || FILENAME !~ /fw$/) section = substr($0, 1, RLENGTH)
 }
-text ~ known { print "line " FILENAME "\t" section "\t" text }' "$@"
+{ text = FILENAME ~ /^priv.*keys$/ ? $(NF) : FILENAME ~ /^priv/ ? $1 : $0 }
+text !~ known { next }
+FILENAME ~ /^priv/ { is_allowed = FILENAME ~ /hosts$/ || text ~ "^root@(" names ")$" }
+FILENAME !~ /^priv/ { is_allowed = text == section || /^[ \t]+(nodes?|target|source) +[A-Za-z0-9:,; -]+$/ }
+!is_allowed {
+  found = ""
+  for (n = split(text, words, /[^A-Za-z0-9-]+/); n; n--) if (words[n] ~ "^(" names ")$") found = " " words[n] found
+  text = "line " FNR " names" found
+}
+{ print "line " FILENAME "\t" section "\t" text }' "$@"

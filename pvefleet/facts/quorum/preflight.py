@@ -101,7 +101,11 @@ for f; do shift; [ ! -e "$f" ] || set -- "$@" "$f"; done
   FNR == 1 && FILENAME ~ /host_[a-z0-9]*_key/ {kind = "host"}
   FNR == 1 && FILENAME ~ /authorized_keys$/ {kind = "accepts"}
   FNR == 1 && FILENAME ~ /known_hosts$/ {kind = "knows"}
-  {print kind, $0}' "$@"
+  # Options and comments are free text. The comment of its own key names the node.
+  kind == "user" {print kind, $0; next}
+  !/^[ \t]*#/ && match($0, /(ssh|ecdsa|sk)-[a-z0-9@.-]+ AAAA[A-Za-z0-9+\/]+=*/) {
+    print kind, (kind == "knows" ? substr($0, 1, RSTART - 1) : "") substr($0, RSTART, RLENGTH)
+  }' "$@"
 """
 # /etc/pve is empty while a join waits for quorum. Every installation has root@pam.
 _CLUSTER_FILES = f"""

@@ -28,7 +28,6 @@ from pvefleet.facts.replay import file_limits as limits
 from pvefleet.facts.replay import recording
 from pvefleet.facts.replay.file_format import FileFormat, format_of
 from pvefleet.facts.replay.recording import RecordedOptions
-from pvefleet.facts.replay.redaction import Redactor
 from pvefleet.facts.replay.saved_files import (
     COPY_COMMAND,
     MANIFEST,
@@ -38,6 +37,9 @@ from pvefleet.facts.replay.saved_files import (
     refuse_live_directory,
 )
 from pvefleet.facts.sources import Answer, Answers
+from pvefleet.node_runtime.allow_list.cluster_formats import STORAGE
+from pvefleet.node_runtime.allow_list.guest_program import allowed_config
+from pvefleet.node_runtime.allow_list.lines import allowed_text
 
 _PVE = "etc/pve/"
 _NODE = re.compile(r"nodes/([A-Za-z0-9][A-Za-z0-9.-]*)")
@@ -114,8 +116,7 @@ def _facts_from_copy(saved: SavedFiles, path: Path) -> RawFacts:
     caveats = list(saved.caveats)
     if len(copied := {name.partition("/")[0] for name in local}) == 1:
         caveats.append(f"not checked: guests outside {copied.pop()}/, because the copy has no other guest directory")
-    redactor = Redactor()
-    answers = {name: Answer(0, redactor.output(name, data), b"") for name, data in _source_outputs(pve, node, at)}
+    answers = {name: Answer(0, data, b"") for name, data in _source_outputs(pve, node, at)}
     if not _node_directories(pve):
         # cp without -r omits the directories, which does not mean that there are no guests.
         answers = {name: answer for name, answer in answers.items() if name not in _FROM_DIRECTORIES}
@@ -193,13 +194,14 @@ def _source_outputs(pve: Mapping[str, bytes], node: str, at: int) -> Iterator[tu
         yield "conf-cluster", pve["corosync.conf"]
     yield "vmlist", json.dumps({"version": 1, "ids": owners}).encode()
     yield "node-folders", " ".join(_node_directories(pve)).encode()
-    configs = _tar({match[0]: pve[match[0]] for match in guests}, at)
+    allowed = {match[0]: allowed_config(pve[match[0]], with_snapshot_descriptions=True) for match in guests}
+    configs = _tar(allowed, at)
     yield "guest-configs", f"everything {node}\n".encode() + zlib.compress(configs, 1, wbits=31)
     yield "guest-pools", _lines(pve.get("user.cfg", b""), b"pool:")
     yield "guest-ha", pve.get("ha/resources.cfg", b"")
     yield "ha-files", f"clock {at}\n".encode() + options + listed + b"\n" + _tar(ha, at)
     yield "replication-cfg", f"{at}\n".encode() + pve.get("replication.cfg", b"")
-    yield "replication-storages", pve.get("storage.cfg", b"")
+    yield "replication-storages", allowed_text(STORAGE, pve.get("storage.cfg", b""))
     yield "backup-jobs", jobs_output(pve.get("jobs.cfg", b""), pve.get("vzdump.cron", b""))
     mappings = {match[1].encode(): pve[match[0]].splitlines() for match in map(_MAPPING.fullmatch, pve) if match}
     yield "room-mappings", b"".join(b"%s %s\n" % (kind, line) for kind, lines in mappings.items() for line in lines)

@@ -1,7 +1,7 @@
 """Recordings: the raw answers of a poll, saved in a directory so that any report can be replayed from them.
 
 ``DIR/look.json`` holds the metadata (the *frame*), and ``DIR/NODE/SOURCE.out`` and ``.err`` hold the output of each
-source. A recording is meant to be shared, so :mod:`pvefleet.facts.replay.redaction` removes secrets from it.
+source. A recording is meant to be shared, so :mod:`pvefleet.facts.replay.redaction` applies the allow list.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from pvefleet.facts.guests import configs as guest_configs
 from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.facts.pve.fingerprint import fingerprint
 from pvefleet.facts.replay import file_limits as limits
-from pvefleet.facts.replay.redaction import Redactor, without_password_lines
+from pvefleet.facts.replay.redaction import Redactor
 from pvefleet.facts.section import Section, all_sections
 from pvefleet.facts.sources import Answer, Answers
 
@@ -185,7 +185,7 @@ def _objectives(recorded: dict[str, Any]) -> GuestObjectives:
 def add_output(folder: Path, node: str, source: str, data: bytes) -> None:
     """Add the output of one more command on *node* to a recording."""
     try:
-        write_file(folder / node / f"{source}.out", without_password_lines(data))
+        write_file(folder / node / f"{source}.out", data)
     except OSError as error:
         raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
@@ -286,7 +286,7 @@ def _save_answers(
         if answer.stdout:
             files[f"{node}/{source}.out"] = redactor.output(source, answer.stdout)
         if answer.stderr:
-            files[f"{node}/{source}.err"] = without_password_lines(answer.stderr)
+            files[f"{node}/{source}.err"] = answer.stderr
     return {source: "skipped" if answer.skipped else answer.exit for source, answer in answers.items()}
 
 

@@ -10,6 +10,11 @@ set -f
 IFS='
 '
 for line in $table; do
+  type=${line#* - } && source=${type#* } && type=${type%% *}
+  # The source of a FUSE mount can be a URL or a list of options, with a login.
+  case $type:${source%% *} in
+  fuse*:*://* | fuse*:*[!A-Za-z0-9_./:-]*) line="${line%% - *} - $type <withheld> ${source#* }" ;;
+  esac
   printf 'mount %s\n' "$line"
   case ${line#* - } in nfs* | cifs* | smb3* | ceph* | 'fuse '* | fuse.*) ;; *) continue ;; esac
   id=${line%% *} directory=${line#* * * * }

@@ -15,7 +15,7 @@ def _sections(keys: str, *others: str, items: str = "(?!)") -> Format:
         rf"[ \t]+(?:{keys})(?:[ \t]+[^\r]*)?",
         r"[ \t]+[A-Za-z][\w.-]*[ \t]+[01]",
     )
-    return Format((*others, *allowed), r"[ \t]+([A-Za-z][\w.-]*)[ \t]+", items)
+    return Format((*others, *allowed), r"[ \t]*((?<=[ \t])[A-Za-z][\w.-]*|[a-z_-]+)[ \t]+", items)
 
 
 STORAGE = _sections(
@@ -82,8 +82,7 @@ FIREWALL = Format(
 )
 COROSYNC = Format(
     (
-        r"[ \t]*(?:(?:totem|interface|nodelist|node|quorum|device|net|heuristics|logging|logger_subsys|system|qb"
-        r"|resources|nozzle|uidgid)[ \t]*\{|\})",
+        r"[ \t]*(?:[a-z_]+[ \t]*\{|\})",
         # The token is a timeout. The commands of the QDevice's heuristics are free text.
         r"[ \t]*(?:name|nodeid|ring\d_addr|quorum_votes|cluster_name|config_version|version|ip_version|secauth"
         r"|transport|(?:link|rrp)_mode|(?:link|ring)number|bindnetaddr|mcast(?:addr|port)|crypto_\w+|keyfile"

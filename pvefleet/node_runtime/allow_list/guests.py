@@ -10,38 +10,31 @@ from pvefleet.node_runtime.allow_list.mounts import MOUNT_OPTIONS, MOUNT_SOURCE
 _KEYS = (
     # Identity, state and snapshots.
     r"(?:host)?name|tags|template|lock|protection|onboot|startup|parent|snaptime|snapstate|vmstate(?:storage)?|meta"
-    r"|running[a-z-]+|delete|force-delete|digest|vmgenid|smbios1|ostype|arch|unprivileged|features|hookscript|cicustom"
-    r"|citype|timezone|startdate|fleecing-images"
+    r"|runningmachine|running-nets-host-mtu|(?:force-)?delete|digest|vmgenid|ostype|arch|unprivileged|features"
+    r"|hookscript|cicustom|citype|timezone|startdate|fleecing-images"
     # Processor, memory and firmware.
-    r"|cores|sockets|vcpus|smp|cpu(?:limit|units)?|affinity|numa\d*|memory|balloon|shares|swap|hugepages|machine|bios"
+    r"|cores|sockets|vcpus|smp|cpulimit|cpuunits|affinity|numa\d*|memory|balloon|shares|swap|hugepages|machine|bios"
     r"|boot(?:disk)?|agent|hotplug|watchdog|amd-sev|intel-tdx|migrate_(?:speed|downtime)|keyboard|cmode|tty"
-    # Disks, networks and devices.
-    r"|(?:ide|sata|scsi|virtio|mp|unused|efidisk|tpmstate|net|ipconfig|hostpci|usb|serial|parallel|virtiofs|dev)\d+"
-    r"|rootfs|cdrom|scsihw|vga|ivshmem|(?:audio|rng)\d|spice_enhancements|nameserver|searchdomain"
+    # Volumes, networks and devices.
+    r"|(?:mp|unused|efidisk|tpmstate|net|ipconfig|hostpci|usb|serial|parallel|virtiofs|dev|audio|rng)\d+"
+    r"|rootfs|cdrom|scsihw|vga|ivshmem|spice_enhancements|nameserver|searchdomain"
 )
+_KEYS_WITH_FREE_TEXT = r"(?:ide|sata|scsi|virtio)\d+|smbios1|(?:running)?cpu"
+"""These options have properties such as a serial number, a model and a vendor, which are not among the allowed ones."""
 _PROPERTIES = (
-    # Disks and mount points. The serial number, model, vendor and product of a disk are free text.
-    r"file|volume|size|media|format|cache|aio|discard|(?:m?bps|iops)\w*|[rw]error|queues|wwn|efitype|version|ms-cert"
-    r"|mp|mountoptions|idmap|backup|replicate|shared|snapshot|iothread|ssd|ro|acl|quota|detect_zeroes|scsiblock"
-    # Networks.
-    r"|e1000[\w-]*|i8255\w+|ne2k_\w+|pcnet|rtl8139|virtio|vmxnet3|macaddr|hwaddr|bridge|tag|trunks|mtu|rate|name|type"
-    r"|ip6?|gw6?|firewall|link_down|net\d+"
-    # Devices.
-    r"|host|mapping|mdev|romfile|(?:sub-)?(?:device|vendor)-id|path|mode|[ug]id|dirid|device|driver|source|max_bytes"
-    r"|period|clipboard|action|videostreaming"
-    # Everything else.
-    r"|uuid|order|up|down|legacy|creation-qemu|ctime|cputype|flags|(?:guest-)?phys-bits|reported-model|cpus|hostnodes"
-    r"|memory|policy|current|viommu|mount|enabled|user|network|vendor-data|meta"
+    r"file|volume|size|media|format|cache|aio|discard|(?:m?bps|iops)\w*|[rw]error|queues|wwn|backup|replicate|shared"
+    r"|snapshot|iothread|ssd|ro|detect_zeroes|scsiblock|uuid|cputype|flags|(?:guest-)?phys-bits|reported-model"
 )
 
 GUEST = Format(
     allowed=(
-        rf"(?:{_KEYS}):[ \t]*(?P<items>[^\r]*)",
+        rf"(?:{_KEYS}):[^\r]*",
+        rf"(?:{_KEYS_WITH_FREE_TEXT}):[ \t]*(?P<items>[^\r]*)",
         r"[a-z][a-z0-9_.-]*:[ \t]*[01]?",
         r"\[[\w.:-]+\]",
         r"lxc\.(?:mount\.auto|idmap|apparmor\.profile|cgroup2?\.[a-z_.]+)(?::|[ \t]*=)[\w :*,.-]*",
     ),
-    key=r"([a-z][a-z0-9_.-]*)(?::|[ \t]*=)[ \t]*",
+    key=r"([a-z][a-z0-9_.-]*|[A-Z][A-Za-z]+\d*)(?::|[ \t]*=)[ \t]*",
     items=rf"(?:{_PROPERTIES})=[^\r]*|[\w-]+=[01]|(?![\w-]+=)[^\r]*",
 )
 _MOUNT_ENTRY = GUEST._replace(

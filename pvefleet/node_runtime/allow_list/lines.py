@@ -8,6 +8,9 @@ from hashlib import sha256
 
 WITHHELD = re.compile(r"<withheld-[0-9a-f]+>")
 """Stands for a withheld text. Its digits allow comparisons, but also guessing, so they are never shown or recorded."""
+_ANY_PLACEHOLDER = re.compile(r"<(?:withheld|redacted)-[0-9a-f]+>")
+"""A recording has serial numbers instead."""
+SHOWN_PLACEHOLDER = "<withheld>"
 WORD = r"[\w.:/@+,;=*!\[\]-]+"
 """A name, number, address or path, or a list of them."""
 WORDS = rf"{WORD}(?:[ \t]+{WORD})*"
@@ -42,7 +45,7 @@ def placeholder(text: str) -> str:
 
 def without_digits(text: str) -> str:
     """Return *text* as it may be shown."""
-    return WITHHELD.sub("<withheld>", text)
+    return _ANY_PLACEHOLDER.sub(SHOWN_PLACEHOLDER, text)
 
 
 def check_line(file_format: Format, line: str) -> Line:
@@ -51,6 +54,12 @@ def check_line(file_format: Format, line: str) -> Line:
     marked, rest, withheld = _check_text(file_format, text)
     end = line[len(text) :]
     return Line(marked + end, None if rest is None else rest + end, withheld)
+
+
+def allowed_text(file_format: Format, data: bytes) -> bytes:
+    """Return the lines *data* with a placeholder for everything that is withheld."""
+    lines = data.decode(errors="surrogateescape").split("\n")
+    return "\n".join(check_line(file_format, line).marked for line in lines).encode(errors="surrogateescape")
 
 
 def _check_text(file_format: Format, text: str) -> Line:
@@ -72,7 +81,8 @@ def _check_setting(file_format: Format, line: str) -> Line:
             return _without_groups(file_format, match)
     if key := re.match(rf"{file_format.key}(?=\S)", text, re.ASCII):
         return Line(key[0] + placeholder(text[key.end() :]), None, (key[1],))
-    return Line(placeholder(text), None, ("line",))
+    content = text.lstrip(" \t")
+    return Line(text.removesuffix(content) + placeholder(content), None, ("line",))
 
 
 def _without_groups(file_format: Format, match: re.Match[str]) -> Line:

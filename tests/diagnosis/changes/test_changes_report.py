@@ -293,10 +293,10 @@ def test_invalid_or_future_since_is_a_usage_error(world, since):
 def test_recording_replays_the_same_changes_without_secrets_checksums_or_common_files(world, trees, tmp_path):
     tree = trees["pve02"]
     for other in trees.values():
-        other.write("/etc/everywhere.conf", "common-line\n")
+        other.write("/etc/resolv.conf", "search common-line\n")
     for password in ("kiwi", "plum"):
         tree.record()
-        tree.write("/etc/smith.conf", f"host smith\npassword {password}\n")
+        tree.write("/etc/ssh/ssh_config", f"Host smith\nProxyCommand {password}\n")
         tree.write_shared("priv/storage/pbs.pw", f"{password}\n")
     answer_from(world, trees)
     fleet, plain = fleet_of(world), tmp_path / "plain"
@@ -307,13 +307,26 @@ def test_recording_replays_the_same_changes_without_secrets_checksums_or_common_
     recording.save(masked.raw_facts, tmp_path / "masked")
 
     assert (replayed.changes, replayed.differences) == (live.changes, live.differences)
-    assert ("-password <secret>", "+password <secret>") in [row.lines for row in live.changes]
+    assert ("-ProxyCommand <withheld>", "+ProxyCommand <withheld>") in [row.lines for row in live.changes]
     stored = "".join(file.read_text() for file in plain.glob("*/changes.out"))
-    checksums = [hashlib.sha256(text).hexdigest()[:12] for text in (b"kiwi", b"plum", b"host smith\npassword plum")]
+    checksums = [hashlib.sha256(text).hexdigest()[:12] for text in (b"plum", b"Host smith\nProxyCommand plum")]
     assert [checksum for checksum in checksums if checksum not in tree.output()] == []
     assert [text for text in ("kiwi", "plum", "common-line", *checksums) if text in stored] == []
     anonymous = "".join(file.read_text() for file in (tmp_path / "masked").glob("*/changes.out"))
     assert (masked.left_out, "smith" in stored, "smith" in anonymous) == (frozenset(), True, False)
+
+
+def test_change_of_a_withheld_file_shows_its_size_its_access_and_the_command_that_prints_it(world, trees, printed):
+    tree = trees["pve01"]
+    tree.write("/etc/restic/my password", "kiwi\n")
+    tree.record()
+    tree.write("/etc/restic/my password", "a plum\n", mode=0o600)
+    answer_from(world, trees)
+
+    screen = " ".join(printed().split())
+
+    assert "/etc/restic/my password on pve01: changed, 5 -> 7 bytes, 0644 " in screen
+    assert "to see it: cat -v '/etc/restic/my password'" in screen
 
 
 def test_recording_drops_a_truncated_answer_with_its_checksums(world, trees, tmp_path):

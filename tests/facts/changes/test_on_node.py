@@ -6,17 +6,18 @@ import gzip
 import json
 import os
 import subprocess
+import time
 from base64 import b64encode
 from pathlib import Path
-from random import Random
 
 import pytest
 
 from pvefleet.facts.agent.black_box import CHANGE_RECORD
-from pvefleet.facts.changes import journal_on_node, program, scan_on_node
-from pvefleet.facts.changes.file_content import SECRET, file_value, without_secrets
+from pvefleet.facts.changes import journal_on_node, packages_on_node, program, scan_on_node
+from pvefleet.facts.changes.file_content import file_value
 from pvefleet.facts.changes.items import Value
 from pvefleet.facts.guests.actions import ACTION_TASKS, UPDATES
+from pvefleet.node_runtime.allow_list.lines import without_digits
 from tests.support.node_tree import DAY, NodeTree
 
 RECORD = f"{CHANGE_RECORD}/changes.json.gz"
@@ -27,68 +28,32 @@ def node(tmp_path: Path) -> NodeTree:
     return NodeTree(tmp_path)
 
 
-@pytest.mark.parametrize(
-    "line",
-    [
-        "\tpassword kiwi",
-        "cipassword: kiwi",
-        "DB_PASSWORD_PROD='kiwi'",
-        "pwd = kiwi",
-        "http_proxy: http://joe:p@kiwi@proxy:3128",
-        "//nas/vm /mnt cifs user=joe%kiwi,rw 0 0",
-        "\turl https://chat.example.test/hooks/kiwi",
-        "user:joe@pve:1:0:Joe:Smith:joe@example.test::kiwi:",
-        "args: -spice kiwi",
-        "host nas\r# the login is kiwi",
-        "\ufeffpassword: kiwi\r",
-        "\ufeff# the login is kiwi\r",
-        "\ufeffargs: -spice kiwi",
-    ],
-)
-def test_secret_in_a_readable_file_does_not_leave_the_node(line: str):
-    value = file_value("/etc/example.conf", f"{line}\nport 22\n".encode(), is_readable=True)
-
-    assert value.lines[-1] == "port 22"
-    assert "kiwi" not in "".join(value.lines)
-
-
-def test_base64_key_with_slashes_is_hidden_as_a_whole():
-    keys = [b64encode(Random(seed).randbytes(32)).decode() for seed in range(500)]
-
-    shown = [without_secrets(f"peer {key}") for key in keys]
-
-    assert sum("/" in key for key in keys) > 100
-    assert {SECRET.sub("", line) for line in shown} == {"peer "}
-
-
-@pytest.mark.parametrize(
-    "path", ["/usr/share/perl5/PVE/Storage/Custom/ZFSPool", "/sys/class/net/enp3s0f1/device/sriov"]
-)
-def test_long_path_is_not_taken_for_a_key(path: str):
-    assert without_secrets(f"include {path}") == f"include {path}"
-
-
 def test_line_endings_that_changed_are_a_visible_change():
-    unix, windows = (file_value("/etc/hosts", text, is_readable=True) for text in (b"a b\n", b"a b\r\n\r\n"))
+    unix, windows = (file_value("/etc/hosts", text) for text in (b"::1 b\n", b"::1 b\r\n\r\n"))
 
-    assert (unix.lines, windows.lines) == (("a b",), ("a b\\r",))
-
-
-@pytest.mark.parametrize("length", [32, 256])
-def test_readable_binary_key_without_a_nul_byte_does_not_leave_the_node(length: int):
-    keys = [key for seed in range(500) if b"\0" not in (key := Random(seed).randbytes(length))]
-
-    assert {file_value("/etc/example/seed", key, is_readable=True).lines for key in keys} == {None}
+    assert (unix.lines, windows.lines) == (("::1 b",), ("::1 b\\r",))
 
 
-def test_corosync_key_in_plain_text_does_not_leave_the_node():
-    assert file_value("/etc/corosync/authkey", b"kiwi plum\n" * 20, is_readable=True).lines is None
+def test_file_in_a_legacy_encoding_or_with_a_byte_order_mark_is_shown_without_its_comments():
+    latin = file_value("/etc/hosts", "192.0.2.1 a # Zürich\n".encode("latin-1"))
+    marked = file_value("/etc/hosts", "\ufeff# kiwi\r\n192.0.2.1 a\r# kiwi".encode())
+
+    assert [without_digits(line) for line in latin.lines] == ["192.0.2.1 a #<withheld>"]
+    assert marked.lines == ("<byte order mark>", "192.0.2.1 a\\r")
 
 
-def test_text_in_a_legacy_encoding_is_shown():
-    value = file_value("/etc/example.conf", "location Zürich, rack 12\n".encode("latin-1"), is_readable=True)
+def test_huge_package_log_and_long_lines_do_not_end_the_scan(node, monkeypatch):
+    monkeypatch.setattr(packages_on_node, "_MAX_LOG_BYTES", 10_000)
+    node.write("/etc/mirrors.conf", "mirrors = " + "https://a@h/ " * 2000)
+    node.write("/etc/hosts", "192.0.2.1" + " a" * 10_000 + " $\n")
+    node.upgrade("pve-manager", "9.2.12", time.time() + 60)
+    log = node.path("/var/log/dpkg.log")
+    log.write_text("2020-01-01 00:00:00 status installed a:all 1\n" * 1000 + log.read_text())
 
-    assert value.lines == ("location Z\\xfcrich, rack 12",)
+    state = node.state(120)
+
+    assert [change.after.lines for change in state.transitions if change.origin == "dpkg"] == [("9.2.12",)]
+    assert list(state.unread) == ["dpkg's log"]
 
 
 def test_run_of_a_realm_sync_job_is_no_change(node):
@@ -110,7 +75,7 @@ def test_recorded_file_that_became_volatile_is_not_reported_as_deleted(node, mon
 
 def tfa_checksum(entry: object, *, users: tuple[str, ...] = ("joe@pve", "ann@pve"), **user_state: object) -> str:
     settings = {"users": {user: {"totp": [{"id": "1", "entry": entry}], **user_state} for user in users}}
-    return file_value("/etc/pve/priv/tfa.cfg", json.dumps(settings).encode(), is_readable=True).checksum
+    return file_value("/etc/pve/priv/tfa.cfg", json.dumps(settings).encode()).checksum
 
 
 def test_totp_login_is_no_change_but_a_new_secret_or_a_lockout_is():
@@ -123,7 +88,7 @@ def test_totp_login_is_no_change_but_a_new_secret_or_a_lockout_is():
 
 def subscription(checktime: int, status: str = "active", key: str = "pve2c-kiwi") -> Value:
     details = b64encode(json.dumps({"status": status, "checktime": checktime}).encode())
-    return file_value("/etc/subscription", b"%s\nsum%d\n%s\n" % (key.encode(), checktime, details), is_readable=True)
+    return file_value("/etc/subscription", b"%s\nsum%d\n%s\n" % (key.encode(), checktime, details))
 
 
 def test_subscription_check_is_no_change_but_a_new_key_or_status_is():
@@ -137,7 +102,7 @@ def test_subscription_check_is_no_change_but_a_new_key_or_status_is():
 def test_each_damaged_state_file_has_its_own_checksum(path: str):
     damaged = (b"", b"{", b"key\nsum\nA", b"key\nsum\n" + b64encode(b"[]"), b"[" * 100_000)
 
-    assert len({file_value(path, data, is_readable=True).checksum for data in damaged}) == len(damaged)
+    assert len({file_value(path, data).checksum for data in damaged}) == len(damaged)
 
 
 def test_agent_does_not_read_an_unchanged_file_again_but_notices_a_change(node, monkeypatch):
@@ -180,7 +145,7 @@ def test_damaged_record_is_reported_until_the_agent_replaces_it(node, damaged):
 
 def test_record_of_a_newer_release_is_not_replaced(node):
     node.record()
-    node.path(RECORD).write_bytes(newer := gzip.compress(b'{"format": 2}'))
+    node.path(RECORD).write_bytes(newer := gzip.compress(b'{"format": 3}'))
 
     with pytest.raises(ValueError, match="needs a newer pvefleet"):
         node.record()
@@ -192,7 +157,7 @@ def test_record_and_report_stay_within_their_size_limits(node, monkeypatch):
     monkeypatch.setattr(journal_on_node, "MAX_BYTES", 20_000)
     monkeypatch.setattr(program, "_MAX_CONTENT_BYTES", 10_000)
     for day in range(12):
-        node.write("/etc/busy.conf", os.urandom(2000).hex("\n", 8))
+        node.write("/etc/hosts", "::1 " + os.urandom(2000).hex("\n", 8).replace("\n", "\n::1 "))
         node.record(later=day * DAY)
 
     state = node.state(12 * DAY)

@@ -249,7 +249,7 @@ def test_unparsable_guest_config_reports_the_line_and_does_not_affect_other_gues
     files = {file.vmid: file for file in host.files().files}
 
     assert files[104].conf is None
-    assert files[104].problem == "line 1: expected an option, a section or a comment: 'what is this'"
+    assert files[104].problem == "line 1: expected an option, a section or a comment"
     assert files[100].conf is not None
 
 

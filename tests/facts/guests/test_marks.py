@@ -90,7 +90,7 @@ def test_guest_marks_identify_a_guest_and_its_snapshots_as_the_complete_file_doe
 
     assert identity_of("qemu", guest.conf) == identity_of("qemu", guest_conf.read(text))
     first = guest.conf.snapshots[0]
-    assert (first.snaptime, first.description.strip(), first.get("smbios1")) == (1795000000, "Keep for the audit", None)
+    assert (first.snaptime, first.description.strip(), first.get("smbios1")) == (1795000000, "keep", None)
 
 
 def test_guest_marks_are_empty_on_a_node_without_guests(node: Path) -> None:

@@ -67,10 +67,24 @@ def test_node_mentions_are_found_in_cluster_host_and_guest_firewall_files(pve: P
     (pve / "nodes/pve01/host.fw").write_text("[OPTIONS]\n\nenable: 1\n\n[RULES]\n\nIN DROP -source dc/pve04\n")
 
     assert read_mentions(pve).lines == (
-        Mention("nodes/pve01/host.fw", "[RULES]", "IN DROP -source dc/pve04"),
-        Mention("firewall/100.fw", "[RULES]", "IN SSH(ACCEPT) -source dc/pve04 -log nolog"),
-        Mention("firewall/cluster.fw", "[ALIASES]", "pve04 10.0.0.4"),
-        Mention("firewall/cluster.fw", "[RULES]", "IN ACCEPT -source dc/pve04"),
+        Mention("nodes/pve01/host.fw", "[RULES]", "line 7 names pve04"),
+        Mention("firewall/100.fw", "[RULES]", "line 3 names pve04"),
+        Mention("firewall/cluster.fw", "[ALIASES]", "line 3 names pve04"),
+        Mention("firewall/cluster.fw", "[RULES]", "line 7 names pve04"),
+    )
+
+
+def test_free_text_that_names_a_node_does_not_leave_the_node(pve: Path) -> None:
+    (pve / "notifications.cfg").write_text("webhook: chat\n\turl https://example.test/pve04/kiwi\n")
+    (pve / "user.cfg").write_text("user:ann@pve:1:0::::kiwi:\npool:a:kiwi for pve04:::\n")
+    (pve / "datacenter.cfg").write_text("description: kiwi\n# pve04 has kiwi\n")
+    (pve / "priv/authorized_keys").write_text(f"ssh-rsa {KEY} kiwi@pve04\n")
+
+    assert read_mentions(pve).lines == (
+        Mention("datacenter.cfg", "", "line 2 names pve04"),
+        Mention("notifications.cfg", "webhook: chat", "line 2 names pve04"),
+        Mention("user.cfg", "", "line 2 names pve04"),
+        Mention("priv/authorized_keys", "", "line 1 names pve04"),
     )
 
 

@@ -71,16 +71,6 @@ def test_recording_stores_the_cluster_fingerprint_and_also_loads_without_it(tmp_
     assert recording.load(tmp_path / "rec", frozenset({GUESTS})) == raw_facts
 
 
-def test_recording_masks_passwords_with_asterisks_of_the_same_length(tmp_path: Path) -> None:
-    world = World(1)
-    world["pve01"].overrides["members"] = (0, 'x\ncipassword: $5$secret\npassword: p\nnotes: "cipassword: "\n', "")
-    save_recording(world, tmp_path / "rec")
-
-    kept = (tmp_path / "rec/pve01/members.out").read_bytes()
-    assert b"secret" not in kept
-    assert b"cipassword: *********\npassword: *\n" in kept
-
-
 def test_recording_redacts_guest_passwords_and_gives_the_same_guest_list(tmp_path: Path) -> None:
     world = World(3)
     world.vm(100, "pve01", "cipassword: $5$salt$secret\nmemory: 64")

@@ -22,6 +22,7 @@ from pvefleet.facts.quorum.corosync import REACH
 from pvefleet.facts.section import OtherCluster, Reads, Section, all_sections
 from tests.support.corosync_texts import conf_text
 from tests.support.in_memory.node import NOW, Answer, WorldNode
+from tests.support.in_memory.node_filters import as_sent
 from tests.support.in_memory.state.backups import Backups
 from tests.support.in_memory.state.ceph import CephDaemons
 from tests.support.in_memory.state.certificates import Certificates
@@ -208,7 +209,7 @@ class WorldConnection:
             else:
                 code, text, stderr = self.world.answer(self.name, source)
                 status = str(code)
-            body = text if isinstance(text, bytes) else text.encode()
+            body = as_sent(source, text if isinstance(text, bytes) else text.encode(), stdin)
             out += f"\n@{nonce} {source} {status}\n".encode() + body + f"\n@{nonce} stderr\n{stderr}".encode()
         clock = NOW + node.clock
         return CommandResult(0, out + f"\n@{nonce} end {clock:.3f} {clock:.3f}\n".encode(), b"")

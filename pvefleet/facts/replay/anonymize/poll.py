@@ -14,7 +14,7 @@ from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.replay.anonymize.pseudonyms import Pseudonyms
 from pvefleet.facts.replay.anonymize.sources import SourceMasker, serial_numbers
 from pvefleet.facts.replay.recording import RecordedOptions, error_frame, error_from_frame
-from pvefleet.facts.replay.redaction import Redactor, without_password_lines
+from pvefleet.facts.replay.redaction import Redactor
 from pvefleet.facts.sources import Answer, Answers
 
 _VMID = re.compile(r'"(\d+)": *\{')
@@ -49,7 +49,7 @@ def anonymize_poll(raw_facts: RawFacts, options: RecordedOptions, pseudonyms: Ps
     @cache
     def mask_answer(source: str, answer: Answer) -> Answer | None:
         # A recording from an early release has not been redacted.
-        output = masker.mask(source, redactor.output(source, answer.stdout), without_password_lines(answer.stderr))
+        output = masker.mask(source, redactor.output(source, answer.stdout), answer.stderr)
         if output is None:
             left_out.add(source)
             return None

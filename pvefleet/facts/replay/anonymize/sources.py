@@ -122,7 +122,7 @@ class SourceMasker:
         def mask_value(_key: Key, value: Value) -> Value:
             # The checksum is already a serial number.
             lines = None if value.lines is None else tuple(map(mask, value.lines))
-            return Value(value.checksum, lines, mask(value.access), value.changed_at)
+            return Value(value.checksum, lines, mask(value.access), value.changed_at, value.size)
 
         return document.rewrite(data, mask_value, mask)
 

@@ -1,0 +1,13 @@
+"""The filter through which storage.cfg passes on a node, if it has a line that is not allowed as a whole."""
+
+from __future__ import annotations
+
+import sys
+
+from pvefleet.node_runtime.allow_list.cluster_formats import STORAGE
+from pvefleet.node_runtime.allow_list.lines import allowed_text
+
+
+def print_storages() -> None:
+    """Filter standard input."""
+    sys.stdout.buffer.write(allowed_text(STORAGE, sys.stdin.buffer.read()))
