@@ -20,6 +20,8 @@ from pvefleet.findings.totem import (
     LINKS_WOULD_DIFFER,
     VERSION_WOULD_NOT_INCREASE,
 )
+from pvefleet.node_runtime.allow_list.cluster_formats import COROSYNC
+from pvefleet.node_runtime.allow_list.lines import allowed_text, without_digits
 
 
 def reparse(conf: CorosyncConf) -> CorosyncConf:
@@ -50,7 +52,8 @@ def build_edit(description: str, old: CorosyncConf, new: CorosyncConf) -> ConfEd
     if new.config_version <= old.config_version:
         raise ValueError(f"config_version {new.config_version} is not higher than {old.config_version}")
     text = serialise(new)
-    diff = tuple(difflib.unified_diff(serialise(old).splitlines(), text.splitlines(), lineterm=""))
+    before, after = (allowed_text(COROSYNC, each.encode()).decode().splitlines() for each in (serialise(old), text))
+    diff = tuple(map(without_digits, difflib.unified_diff(before, after, lineterm="")))
     return ConfEdit(description, new.config_version, text, rollback_text(old, new), diff[2:])
 
 

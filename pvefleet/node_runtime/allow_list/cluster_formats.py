@@ -90,6 +90,7 @@ COROSYNC = Format(
         r"|two_node|wait_for_all|last_man_standing(?:_window)?|auto_tie_breaker(?:_node)?|allow_downscale"
         r"|model|(?:expected_)?votes|host|port|tls|algorithm|tie_breaker|(?:sync_|connect_)?timeout|interval|mode"
         r"|debug|to_(?:syslog|stderr|logfile)|logfile|(?:syslog|logfile)_priority|syslog_facility|timestamp|subsys"
+        r"|downcheck|\w+_const|heartbeat_failures_allowed|max_network_delay"
         rf"|force_ip_version|block_unlisted_ips|sched_rr|priority|move_to_root_cgroup|[ug]id)[ \t]*:[ \t]*(?:{WORDS})?",
     ),
     r"[ \t]*([a-z][a-z0-9_]*)[ \t]*:[ \t]*",
