@@ -122,6 +122,12 @@ def _replayed(*task: str) -> Callable[[Path], Any]:
     return read
 
 
+def _recorded_changes(path: Path) -> Any:
+    """Return which items have changed, and when. A later version may withhold their content."""
+    changes = _replayed("cluster.changes")(path)["report"]["changes"]
+    return [{key: change[key] for key in ("node", "item_kind", "name", "earliest", "latest")} for change in changes]
+
+
 READERS: dict[str, Callable[[Path], Any]] = {
     "hosts.toml": _hosts,
     "waivers.toml": _waivers,
@@ -134,8 +140,10 @@ READERS: dict[str, Callable[[Path], Any]] = {
     "rehearsals": _rehearsals,
     "recording": _replayed("cluster.status"),
     "recorded-logs": _replayed("cluster.logs", "--since", "1h"),
+    "recorded-changes": _recorded_changes,
 }
 """The reader for each file, keyed by the file's name in the fixture directory of a release."""
+WRITTEN_ON_LAB = frozenset({"downloads", "recorded-changes"})
 
 
 def parsed_content(path: Path) -> Any:

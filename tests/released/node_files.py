@@ -16,15 +16,23 @@ from pvefleet.cluster_power.emergency.record import RECORDS, read_records
 from pvefleet.cluster_power.emergency.restore import as_shutdown_premise
 from pvefleet.core.inventory import Policy
 from pvefleet.engine.announcement import read_announcement
+from pvefleet.engine.blockers import awaited_guests
 from pvefleet.engine.codec import encode
-from pvefleet.engine.journal import read_entries, read_header
+from pvefleet.engine.journal import read_entries, read_header, step_failures
+from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.object_states import recorded_objects
+from pvefleet.engine.stopped_runs import has_held_up_rescue
+from pvefleet.evidence.statements import journaled_statements
 from pvefleet.facts.agent import alerts
+from pvefleet.facts.agent.black_box import LAST_HEALTHY
 from pvefleet.facts.backup import trials as restore_tests
 from pvefleet.facts.backup.keys import BACKUP_KEYS
 from pvefleet.facts.backup.node_restore import RESTORE_STATE
 from pvefleet.facts.backup.takeovers import TAKEOVERS
+from pvefleet.facts.changes import journal_on_node
+from pvefleet.facts.changes.items import Value
 from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.runs.held_run import FOLDER, RUNS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import ParsedSection, PollAnswers
@@ -33,6 +41,7 @@ from pvefleet.fleet.objectives import objectives_of, with_installed_objectives
 from pvefleet.guests.backup import hold_program
 from pvefleet.recovery.guest_restore.trial_host_program import Host
 from pvefleet.status.waivers_command import load_waivers
+from tests.released.reports import replay
 from tests.support import local_sources
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
@@ -77,13 +86,36 @@ def _emergency_shutdown(root: Path) -> Any:
     }
 
 
-def _run_objects(root: Path) -> Any:
-    """Return the objects that each run has recorded, by the name of its procedure."""
-    journals = sorted(below(root, FOLDER).glob("runs/*/journal"))
+def _by_procedure(root: Path, read: Callable[[KnownRun], Any]) -> Any:
+    """Return what *read* finds in each run, by the name of the run's procedure."""
+    found = {}
+    for journal in sorted(below(root, FOLDER).glob("runs/*/journal")):
+        run = KnownRun(read_header(journal.with_name("header").read_text()), read_entries(journal.read_text()))
+        if result := read(run):
+            found[run.header.procedure] = result
+    return found
+
+
+def _failed_steps(run: KnownRun) -> Any:
+    """Return the evidence without the suspects, whose lines a later version may withhold."""
+    return [replace(failure, suspects=()) for failure in step_failures(run.entries)]
+
+
+def _record_of_changes(root: Path) -> Any:
+    """Return the keys, times and access in the record. A later version may withhold content and change checksums."""
+
+    def described(value: Value | None) -> Any:
+        return {"access": value.access, "changed_at": value.changed_at} if value else None
+
+    record = journal_on_node.load(root)
     return {
-        read_header(journal.with_name("header").read_text()).procedure: objects
-        for journal in journals
-        if (objects := recorded_objects(read_entries(journal.read_text())))
+        "since": record.since,
+        "healthy_at": record.healthy_at,
+        "read_at": dict(record.read_at),
+        "items": {" ".join(key): described(value) for key, value in sorted(record.items.items())},
+        "history": [
+            {"key": " ".join(seen.key), "at": seen.at, "value": described(seen.value)} for seen in record.history
+        ],
     }
 
 
@@ -104,7 +136,14 @@ NODE_READERS: dict[str, Callable[[Path], Any]] = {
     "objectives": lambda root: objectives_of(with_installed_objectives(Policy(), below(root, alerts.OBJECTIVES_FILE))),
     "shutdown-marker": lambda root: _poll(root, LAST_SHUTDOWN),
     "emergency-shutdown": _emergency_shutdown,
-    "run-objects": _run_objects,
+    "run-objects": lambda root: _by_procedure(root, lambda run: recorded_objects(run.entries)),
+    "blocking-guests": lambda root: _by_procedure(root, lambda run: sorted(awaited_guests(run.entries))),
+    "borrowed-leases": lambda root: _by_procedure(root, lambda run: has_held_up_rescue(run.entries)),
+    "statements": lambda root: _by_procedure(root, lambda run: tuple(journaled_statements(run))),
+    "failed-steps": lambda root: _by_procedure(root, _failed_steps),
+    "last-healthy": lambda root: replay(["guest.list"], "--offline", below(root, LAST_HEALTHY)).document["guests"],
+    "record-of-changes": _record_of_changes,
+    "owed-starts": lambda root: _poll(root, OWED_STARTS),
     "fired-timer": lambda root: _poll(root, RUNS, "idle_seconds", "has_running_command"),
     "exported-keys": lambda root: _poll(root, BACKUP_KEYS),
     "held-guests": lambda root: _poll(root, HELD_GUESTS),

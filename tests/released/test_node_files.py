@@ -7,18 +7,23 @@ import shutil
 import time
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from pvefleet.agent.alerts.outbox import Outbox
 from pvefleet.agent.alerts.senders import Attempt
 from pvefleet.agent.alerts.settings import load_settings
+from pvefleet.engine.journal import read_header
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.evidence.statement_journal import _revocation_marker
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE
 from pvefleet.facts.database.check_program import node_report, read_files
 from pvefleet.recovery.backup.retention import INDEX, read_index
 from pvefleet.recovery.backup.store_command import remove_expired
 from tests.released.database_swap import SWAP, load_swap, repair
-from tests.released.files import RELEASE_DIRECTORIES, releases_with
+from tests.released.files import RELEASE_DIRECTORIES, releases_with, state_in
 from tests.released.node_files import NODE_READERS, below, copy_node, node_meaning
 from tests.support.database_stage import FILES, REPAIR_ID, files_in, plain_files
 from tests.support.scenarios.json_differences import removed_or_changed_values
@@ -57,6 +62,16 @@ def test_alerts_queued_by_an_earlier_release_are_delivered_unchanged(
     # The channels are delivered in parallel, each in its own order.
     assert sorted(sent, key=lambda message: message[0]) == queued != []
     assert not outbox.has_pending()
+
+
+@releases_with("revoked-statements")
+def test_statements_that_a_workstation_revoked_in_an_earlier_release_stay_revoked(release: Path) -> None:
+    fleet: Any = SimpleNamespace(environment=state_in(release))
+    runs = [KnownRun(read_header(path.read_text()), ()) for path in release.glob("node/**/runs/*/header")]
+
+    revoked = [run.header.procedure for run in runs if _revocation_marker(fleet, run).exists()]
+
+    assert revoked == ["guest.restore"]
 
 
 @releases_with("downloads")

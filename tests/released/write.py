@@ -29,7 +29,7 @@ from tests.released import offered
 from tests.released.changes import CHANGES
 from tests.released.clusters import certificate
 from tests.released.database_swap import write_swap
-from tests.released.files import READERS, REHEARSED_CLUSTER, RELEASES, ROOT, parsed_content, state_in
+from tests.released.files import READERS, REHEARSED_CLUSTER, RELEASES, ROOT, WRITTEN_ON_LAB, parsed_content, state_in
 from tests.released.journals import RUN, run_until_killed
 from tests.support.scenarios import logs as journals_of_nodes
 
@@ -49,8 +49,7 @@ def write(directory: Path) -> None:
     )
     rules = (SuspendedRule("spread", "resource-affinity", "keep [these] apart"), SuspendedRule("web", "group"))
     _write(directory / "suspended-rules", "".join(f"{rule.marked_comment('pve02')}\n" for rule in rules))
-    # The download is written on the lab.
-    for name in READERS.keys() - {"downloads"}:
+    for name in READERS.keys() - WRITTEN_ON_LAB:
         _write(directory / f"{name}.json", json.dumps(parsed_content(directory / name), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as scratch:
         _back_up(Path(scratch) / "node", directory / "backup")

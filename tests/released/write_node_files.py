@@ -19,7 +19,7 @@ from tests.released.reports import run_fab
 from tests.support.fab_process import FabProcess
 from tests.support.waiting import wait_for_script, wait_until
 
-_BASE = "/var/lib/pvefleet"
+BASE = "/var/lib/pvefleet"
 _ALERTS = """\
 heartbeat.url = "http://127.0.0.1:9/heartbeat"
 command.run = ["/bin/true", "ops"]
@@ -54,11 +54,17 @@ backup_exempt = "101-105"
 max_snapshots = 20
 max_snapshots_exempt = "100"
 """
-_COPY_TEST_STATE = f"until grep -s 'starting test' {_BASE}/restore-test/state.json >/root/state; do sleep 0.2; done"
+_COPY_TEST_STATE = f"until grep -s 'starting test' {BASE}/restore-test/state.json >/root/state; do sleep 0.2; done"
 _STORAGE_KEY = r"""
 mkdir -p /etc/pve/priv/storage && echo example >/etc/pve/priv/storage/vault.enc
 printf '\npbs: vault\n\tdisable\n\tdatastore main\n\tserver 127.0.0.1\n\tencryption-key 1\n' >>/etc/pve/storage.cfg
 """
+_BACKUP_JOBS = r"""
+echo 'pool:shop::101,190::' >>/etc/pve/user.cfg
+printf 'vzdump: shop\n\tschedule sat 03:00\n\tpool shop\n\tstorage local\n' >/etc/pve/jobs.cfg
+echo '0 4 * * sun root vzdump --all 1 --storage local' >>/etc/pve/vzdump.cron
+"""
+"""A hold disables both jobs. There is no guest 190 to hold, so each job needs a stand-in."""
 _INTERFACES = "".join(f"auto eth{n}\niface eth{n} inet static\n\taddress 10.{77 + n}.0.2/24\n\n" for n in (0, 1))
 
 
@@ -92,6 +98,9 @@ class Writer:
             assert code == 0, error
             self.store(path, content)
 
+    def copy_run(self, node: str, run: str) -> None:
+        self.copy(node, f"{BASE}/runs/{run}/header {BASE}/runs/{run}/journal")
+
     def store(self, path: str, content: bytes) -> None:
         target = self.release / "node" / path.lstrip("/")
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -102,7 +111,7 @@ def run_restore_test(writer: Writer) -> None:
     writer.shell("pve01", "qm create 150 --name app --memory 64 --scsi0 local-zfs:1 && vzdump 150 --storage local")
     writer.shell("pve01", f'systemd-run sh -c "{_COPY_TEST_STATE}"')
     writer.change("guest.restore", "150", "--test")
-    writer.store(f"{_BASE}/restore-test/state.json", writer.shell("pve01", "grep . /root/state").encode())
+    writer.store(f"{BASE}/restore-test/state.json", writer.shell("pve01", "grep . /root/state").encode())
     writer.copy("pve01", "/etc/pve/pvefleet-restore-tests")
 
 
@@ -119,8 +128,7 @@ def take_over_guest(writer: Writer) -> None:
 def roll_back_guest(writer: Writer) -> None:
     """Store the journal of a rollback, which records the identity and the content of a guest and its snapshot."""
     writer.change("snapshot.create", "150", "one")
-    run = writer.change("snapshot.rollback", "150", "one")
-    writer.copy("pve01", f"{_BASE}/runs/{run}/header {_BASE}/runs/{run}/journal")
+    writer.copy_run("pve01", writer.change("snapshot.rollback", "150", "one"))
 
 
 def let_revert_timer_fire(writer: Writer) -> None:
@@ -130,19 +138,19 @@ def let_revert_timer_fire(writer: Writer) -> None:
     running.until("drop/pve02", "intent")
     wait_for_script(writer.lab, "pve02", "nft list tables | grep .")
     running.kill()
-    fired = wait_for_script(writer.lab, "pve02", f"ls {_BASE}/runs/*/fired", 120).strip()
+    fired = wait_for_script(writer.lab, "pve02", f"ls {BASE}/runs/*/fired", 120).strip()
     run = fired.removesuffix("/fired")
-    writer.copy("pve02", f"{_BASE}/lease {run}/header {run}/journal {fired}")
+    writer.copy("pve02", f"{BASE}/lease {run}/header {run}/journal {fired}")
     writer.fab("run.clean", "--run", Path(run).name, "--yes")
 
 
 def download_backup(writer: Writer) -> None:
-    writer.shell("pve01", _STORAGE_KEY)
+    writer.shell("pve01", _STORAGE_KEY + _BACKUP_JOBS)
     writer.shell("pve02", "mkdir -p /etc/network; cat >/etc/network/interfaces; qm set 101 --onboot 1", _INTERFACES)
     passphrase, downloads = writer.release / "passphrase", Path(writer.env["PVEFLEET_STATE"], "downloads")
     passphrase.write_text("example passphrase\n")
     writer.fab("cluster.backup", "--to", downloads, "--passphrase-file", passphrase, "--keep", "30")
-    writer.copy("pve01", f"{_BASE}/exported-keys /etc/pve/priv/storage")
+    writer.copy("pve01", f"{BASE}/exported-keys /etc/pve/priv/storage")
 
 
 def download_without_secrets(writer: Writer) -> None:
@@ -165,13 +173,11 @@ def alert_and_repair_database(writer: Writer) -> None:
     writer.fab("node.prepare", "pve03", "--yes")
     damage = "systemctl stop pve-cluster && python3 - bad-page /var/lib/pve-cluster/config.db"
     writer.shell("pve03", f"{damage} && ! systemctl start pve-cluster", getsource(database_faults))
-    wait_for_script(writer.lab, "pve01", f"pvefleet node.record --alerts; sleep 5; ls {_BASE}/alerts/*/*.json", 120)
-    writer.copy(
-        "pve01", f"{_BASE}/alerts {_BASE}/agent/version {_BASE}/agent/waivers.toml {_BASE}/agent/objectives.json"
-    )
+    wait_for_script(writer.lab, "pve01", f"pvefleet node.record --alerts; sleep 5; ls {BASE}/alerts/*/*.json", 120)
+    writer.copy("pve01", f"{BASE}/alerts {BASE}/agent/version {BASE}/agent/waivers.toml {BASE}/agent/objectives.json")
     run = writer.change("node.repair-db", "pve03")
-    writer.copy("pve03", f"{_BASE}/database-repairs/*/state")
-    writer.copy("pve03", f"{_BASE}/runs/{run}/expected")
+    writer.copy("pve03", f"{BASE}/database-repairs/*/state")
+    writer.copy("pve03", f"{BASE}/runs/{run}/expected")
 
 
 def shut_down_cluster(writer: Writer) -> None:
@@ -179,8 +185,8 @@ def shut_down_cluster(writer: Writer) -> None:
     writer.shell("pve01", "systemd-run pvefleet cluster.shutdown --emergency --deadline 120 --auto-start --confirm lab")
     assert wait_until(lambda: {node["state"] for node in lab.status()["nodes"]} == {"off"}, 200)
     lab.start("pve02")
-    run = wait_for_script(lab, "pve02", f"cat {_BASE}/last-shutdown").split()[0]
-    writer.copy("pve02", f"{_BASE}/last-shutdown {_BASE}/runs/{run}")
+    run = wait_for_script(lab, "pve02", f"cat {BASE}/last-shutdown").split()[0]
+    writer.copy("pve02", f"{BASE}/last-shutdown {BASE}/runs/{run}")
 
 
 def restore_node(writer: Writer) -> None:
@@ -190,9 +196,10 @@ def restore_node(writer: Writer) -> None:
     off = ("--off", "pve01=unplugged", "--off", "pve03=unplugged")
     writer.change("node.restore", "pve02", backup, "--passphrase-file", writer.release / "passphrase", *off)
     writer.copy(
-        "pve02", f"{_BASE}/restore/state.json /etc/pve/pvefleet-restored-from /etc/pve/pvefleet-held-guests.json"
+        "pve02", f"{BASE}/restore/state.json /etc/pve/pvefleet-restored-from /etc/pve/pvefleet-held-guests.json"
     )
     writer.copy("pve02", "/etc/pve/nodes/*/*/*.conf /etc/pve/ha/resources.cfg /etc/pve/replication.cfg")
+    writer.copy("pve02", "/etc/pve/user.cfg /etc/pve/jobs.cfg /etc/pve/vzdump.cron")
 
 
 SCENARIOS = (

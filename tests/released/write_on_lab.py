@@ -1,6 +1,6 @@
 """Store what a release writes on a cluster: every report's recording, a black box, a runbook run and node files.
 
-``python -m tests.released.write_on_lab NAME CHECKOUT`` starts a lab, runs the tasks of CHECKOUT on it, and adds the
+``python -m tests.released.write_on_lab NAME CHECKOUT`` runs the tasks of CHECKOUT on two labs in turn, and adds the
 results to tests/fixtures/released/NAME. Run ``tests.released.write`` first: its task list decides what is recorded.
 """
 
@@ -11,11 +11,14 @@ import shutil
 import sys
 import tarfile
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
 
 from lab.client import Lab
-from tests.released.files import RELEASES, parsed_content
+from tests.released import write_incident_files
+from tests.released.files import RELEASES, WRITTEN_ON_LAB, parsed_content
 from tests.released.node_files import NODE_READERS, node_meaning
 from tests.released.reports import ARCHIVE, OWN_RUNBOOK, replay, run_fab
 from tests.released.write_node_files import SCENARIOS, Writer, run_restore_test
@@ -33,31 +36,40 @@ _BLACK_BOX = ("blackbox.zip", "last-seen/pve03.json", "peers.json")
 
 
 def write(release: Path, checkout: Path) -> None:
-    """Run the release on a new lab and store its files."""
+    """Run the release on new labs and store its files."""
     tasks = (release / "tasks.txt").read_text().splitlines()
+    with _new_lab(release, checkout) as writer:
+        # This comes first, so that the recordings contain a backup and a restore test.
+        run_restore_test(writer)
+        _record_reports(writer, [line.split()[0] for line in tasks if " --record:" in line])
+        if "fab runbook.run NAME" in tasks:
+            _pause_runbook(release, checkout, writer.env)
+        if "fab node.install" in tasks:
+            _copy_black_box(release, checkout, writer.env, writer.lab)
+        for scenario in SCENARIOS:
+            scenario(writer)
+    with _new_lab(release, checkout) as writer:
+        for scenario in write_incident_files.SCENARIOS:
+            scenario(writer)
+    _write_meanings(release)
+
+
+@contextmanager
+def _new_lab(release: Path, checkout: Path) -> Iterator[Writer]:
     with tempfile.TemporaryDirectory() as temporary:
         work = Path(temporary)
         lab = Lab.up(work / "lab", block=91, tied=True)
         try:
             assert lab.exec("pve02", ("sh", "-c", _AWAIT_HA_GUEST), timeout=120)[0] == 0
             env = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(work / "state")}
-            writer = Writer(release, checkout, env, lab)
-            # This comes first, so that the recordings contain a backup and a restore test.
-            run_restore_test(writer)
-            _record_reports(writer, [line.split()[0] for line in tasks if " --record:" in line])
-            if "fab runbook.run NAME" in tasks:
-                _pause_runbook(release, checkout, env)
-            if "fab node.install" in tasks:
-                _copy_black_box(release, checkout, env, lab)
-            for scenario in SCENARIOS:
-                scenario(writer)
+            yield Writer(release, checkout, env, lab)
         finally:
             lab.down()
-    _write_meanings(release)
 
 
 def _write_meanings(release: Path) -> None:
-    (release / "downloads.json").write_text(json.dumps(parsed_content(release / "downloads"), indent=1) + "\n")
+    for name in WRITTEN_ON_LAB:
+        (release / f"{name}.json").write_text(json.dumps(parsed_content(release / name), indent=1) + "\n")
     (release / "node-meanings").mkdir(exist_ok=True)
     for name in NODE_READERS:
         with tempfile.TemporaryDirectory() as directory:
