@@ -249,7 +249,8 @@ def backup(c, to="", with_secrets=False, passphrase_file="", keep=""):
     quorum or pmxcfs. A backup is also made before each change to corosync.conf,
     certificates or membership; --keep does not count or remove those.
     Each downloaded file is verified. With --with-secrets, any one of them is
-    enough for node.restore to rebuild every node. Guest disks are not included.
+    enough for node.restore to rebuild every node. Without it, a download has only
+    the settings that are known not to be secret. Guest disks are not included.
     Exit codes: 0 done, 3 refused, 4 done with warnings, 11 no node reachable, 20
     failed on some nodes.
 

@@ -70,7 +70,7 @@ First check that this backup belongs to your cluster. On any node of the cluster
 If this does not print OK, the backup is from another cluster (even if the name is the same), or the key was replaced.
 In that case restore single files only. Do not restore config.db or etc/corosync: the node would leave its cluster.
 
-config.db        consistent copy of the pmxcfs database (omitted, like all keys, if downloaded without secrets)
+config.db        consistent copy of the pmxcfs database
 etc/pve          the files in that database
 etc/corosync     corosync.conf, authkey and the QDevice keys
 etc/network ...  network configuration of this node
@@ -320,8 +320,9 @@ def _copy_database(source: Path, target: Path) -> int:
 def _unpack(database: Path, target: Path) -> None:
     """Extract the files from a pmxcfs database into *target*."""
     with closing(sqlite3.connect(database)) as copy:
-        rows = copy.execute("SELECT inode, parent, type, name, data FROM tree WHERE inode != ?", (_ROOT,)).fetchall()
-    parents = {inode: (parent, name) for inode, parent, _, name, _ in rows}
+        query = "SELECT inode, parent, name, type, data, mtime FROM tree WHERE inode != ?"
+        rows = copy.execute(query, (_ROOT,)).fetchall()
+    parents = {inode: (parent, name) for inode, parent, name, *_ in rows}
 
     def parts(inode: int) -> Iterator[str]:
         while inode != _ROOT:
@@ -329,13 +330,14 @@ def _unpack(database: Path, target: Path) -> None:
             yield name
 
     target.mkdir(parents=True)
-    for inode, _, kind, _, data in rows:
+    for inode, _, _, kind, data, mtime in rows:
         path = target.joinpath(*reversed([*parts(inode)]))
         if kind == _DIRECTORY_TYPE:
             path.mkdir(parents=True, exist_ok=True)
         else:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(data or b"")
+            os.utime(path, (mtime, mtime))
 
 
 def _copy(source: Path, target: Path) -> None:

@@ -1,6 +1,6 @@
 """The pre-checks of ``node.restore``."""
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step
+from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step
 from pvefleet.core.statements import off_option
 from pvefleet.findings.kind import Kind
 
@@ -46,7 +46,8 @@ SECRETS_MISSING = Kind(
     "NRS-W-0005",
     "the backup lacks the secrets of /etc/pve",
     "It was downloaded without --with-secrets. The cluster gets a new corosync key and a new CA. Passwords, tokens and "
-    "storage keys must be set again, and encrypted backups cannot be read without another copy of their key.",
+    "storage keys must be set again, and encrypted backups cannot be read without another copy of their key. Files "
+    "and settings that are not on the allow list must be entered again.",
     manual_step("Use a backup with secrets if there is one"),
     pvefleet_step(
         "", "pvefleet cluster.backup --with-secrets --to backups", condition="To make such backups in future"
@@ -111,7 +112,7 @@ BACKUP_INCOMPLETE = Kind(
     "NRS-I-0012",
     "the backup lacks some files of the node",
     "It is from an older release, was downloaded without secrets, or was made while the node was down. The node keeps "
-    "the new installation's version of these files.",
+    "the new installation's version of a file that the backup lacks.",
     pvefleet_step(
         "make a complete backup", "pvefleet cluster.backup --with-secrets --to backups", condition="After the restore"
     ),
@@ -129,4 +130,31 @@ BACKUP_SUSPECT = Kind(
         condition="If there is none",
     ),
     acceptable=True,
+)
+
+SETTINGS_WITHHELD = Kind(
+    "NRS-W-0014",
+    "the restore would install incomplete host files",
+    "The backup was downloaded without --with-secrets, so it lacks the settings that are not on the allow list, such "
+    "as the hook commands of a network interface. The incomplete files replace those of the new installation.",
+    manual_step("Use a backup with secrets if there is one"),
+    manual_step("accept this finding, and enter the settings again after the restore", condition="Otherwise"),
+    pvefleet_step(
+        "", "pvefleet cluster.backup --with-secrets --to backups", condition="To make such backups in future"
+    ),
+    acceptable=True,
+)
+
+GUEST_OPTIONS_MISSING = Kind(
+    "NRS-W-0015",
+    "a restored guest configuration lacks options",
+    "It comes from a backup that was downloaded without --with-secrets, which omits free-form options such as args, "
+    "cipassword and a container's environment. The guest stays held until these options are set again.",
+    manual_step("Set the options again with qm set or pct set, and repeat the command"),
+    accept_step(
+        "NRS-W-0015:{subject}", condition="If the configuration is complete now, or the guest does not need them"
+    ),
+    pvefleet_step("List the guest's backups, which contain all its options", "pvefleet guest.backups {subject}"),
+    acceptable=True,
+    per_subject=True,
 )

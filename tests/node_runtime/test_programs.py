@@ -35,6 +35,7 @@ MAIN_MODULES = (
     "guests.backup.hold_program",
     "guests.owed_program",
     "membership.pairs_program",
+    "recovery.backup.plain_program",
     "recovery.database.swap_program",
     "recovery.node_restore.node_program",
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from pathlib import Path
 
 from lab.pve.pmxcfs.memdb import Change, Memdb
@@ -31,11 +32,25 @@ def create_node_files(root: Path, *, authkey: bytes = SECRET, extra: tuple[str, 
         (root / path).write_bytes(data)
         (root / path).chmod(mode)
     (root / "etc/modules").symlink_to("/etc/pve/modules")
-    tree = Memdb()
-    for directory in ("ha", "priv", "priv/storage"):
-        tree.mkdir(directory, 1, 0)
     files = {"storage.cfg": STORAGE_CFG, "pve-root-ca.pem": CA_PEM, "priv/storage/pbs.enc": PBS_KEY}
-    for path, data in (files | dict.fromkeys(extra, b"x")).items():
+    write_database(root, files | dict.fromkeys(extra, b"x"))
+
+
+def write_node(root: Path, files: Mapping[str, str]) -> None:
+    """Create a node with these *files*. Those in etc/pve go into its database."""
+    pve = {path.removeprefix("etc/pve/"): text.encode() for path, text in files.items() if path.startswith("etc/pve/")}
+    write_database(root, pve)
+    for path in (path for path in files if not path.startswith("etc/pve/")):
+        (root / path).parent.mkdir(parents=True, exist_ok=True)
+        (root / path).write_text(files[path])
+
+
+def write_database(root: Path, files: Mapping[str, bytes]) -> None:
+    """Create the pmxcfs database of the node in *root*."""
+    tree = Memdb()
+    for directory in sorted({str(parent) for path in files for parent in Path(path).parents} - {"."} | {"ha"}):
+        tree.mkdir(directory, 1, 0)
+    for path, data in files.items():
         tree.create(path, 1, 0)
         tree.write(path, 1, 0, data, 0, truncate=True)
     store = Store(root / "var/lib/pve-cluster/config.db")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -94,6 +95,32 @@ def test_node_restore_rejoins_a_reinstalled_node_and_holds_a_guest_with_missing_
     assert site.held("pve01") == set()
     assert site.sh("pve01", PRINT_GUEST_SETTINGS) == guest_settings
     assert temporary_restore_files(site, "pve02") == []
+
+
+@pytest.mark.parametrize("site", [{"nodes": 2, "blank": True}], indirect=True)
+def test_node_restore_from_a_download_without_secrets_names_what_it_lacks(site: RestoreLab) -> None:
+    interfaces = "auto eth0\niface eth0 inet static\n\taddress 10.77.0.1/24\n"
+    write_interfaces(site, "pve01", f"{interfaces}\tpost-up true madeup7x\n")
+    site.sh("pve01", "qm create 100 --onboot 1 --scsi0 local-zfs:1; qm create 101 --scsi0 local-zfs:1")
+    site.sh("pve01", "qm set 100 --args '-name madeup7x'; qm set 101 --description madeup7x")
+    backup = site.back_up("pve01", secrets=False)
+    assert b"madeup7x" not in gzip.decompress(backup.read_bytes())
+    scenes.reinstall(site.lab, "pve01", "pool")
+    write_interfaces(site, "pve01", interfaces)
+
+    refusal = site.restore("pve01", backup, exit_=3)
+    assert "post-up (iface eth0)" in refusal.err
+    site.restore("pve01", backup, "--accept", "NRS-W-0005=no other backup", "--accept", "NRS-W-0014=entered later")
+    assert site.sh("pve01", "cat /etc/network/interfaces") == interfaces
+    assert "100.conf: args" in site.sh("pve01", "cat /var/lib/pvefleet/restore/WITHHELD")
+
+    assert "NRS-W-0015" in site.fab("node.restore", "pve01", "--yes").err
+    assert site.held("pve01") == {100}
+    assert "NRS-W-0015" in site.fab("guest.start", "100", "--yes", exit_=3).err
+    site.sh("pve01", "qm set 100 --args '-name madeup7x'")
+    site.fab("node.restore", "pve01", "--yes")
+    assert site.held("pve01") == set()
+    assert site.sh("pve01", "grep -rl madeup7x /var/lib/pvefleet/runs || :") == ""
 
 
 @pytest.mark.parametrize("secrets", [True, False])

@@ -36,6 +36,7 @@ class HeldGuest:
             that backup was taken. The time is 0 until the shutdown has been confirmed.
         identity: as :func:`pvefleet.cluster.guest_identity.identity_of` returns it. Empty if the guest had no
             configuration, and in the records of releases up to 0.5.0.
+        missing_options: what its configuration lacked when it was restored from a download without secrets.
     """
 
     vmid: int
@@ -53,6 +54,7 @@ class HeldGuest:
     from_backup: bool = False
     identity: Mapping[str, str] = field(default_factory=dict, hash=False)
     lacks_stand_ins: bool = False
+    missing_options: tuple[str, ...] = ()
 
 
 _NAME = "held-guests"
@@ -84,6 +86,7 @@ def _held_guests(record: Any) -> Mapping[int, HeldGuest]:
             from_backup=bool(guest.get("site", {}).get("from_backup")),
             identity=dict(guest.get("identity", {})),
             lacks_stand_ins="disable" in guest["backup_jobs"].values() and not guest.get("stand_ins"),
+            missing_options=tuple(map(str, guest.get("missing_options", ()))),
         )
         for vmid, guest in record["guests"].items()
     }

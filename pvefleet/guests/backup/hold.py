@@ -265,6 +265,31 @@ def _have_stand_ins(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet(f"the hold of {format_vmids(pending)} still stops the backups of other guests") if pending else MET
 
 
+def missing_options_step(node: str, options: Mapping[int, Sequence[str]]) -> ActionStep:
+    """Return the step that records the options which the configurations of these held guests lack."""
+    argv = _argv("missing-options", json.dumps(dict(options)), ())
+    return ActionStep(
+        id="missing-options",
+        title=f"record the missing options of {format_vmids(sorted(options))}",
+        reads=READS,
+        gate=(),
+        act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update {RECORD}"),),
+        done=(partial(_have_missing_options, node=node, vmids=tuple(options)),),
+        timeout=20.0,
+        atomic=True,
+        on_resume=OnResume.TRUST_JOURNAL,
+        cfs_locks=LOCKS,
+    )
+
+
+def _have_missing_options(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    pending = [vmid for vmid in vmids if vmid in held and not held[vmid].missing_options]
+    return unmet(f"the missing options of {format_vmids(pending)} are not recorded") if pending else MET
+
+
 def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
     """Return the step after which the release of these held guests sets ``onboot``."""
     return ActionStep(

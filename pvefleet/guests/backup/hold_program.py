@@ -13,7 +13,7 @@ import hashlib
 import json
 import re
 import sys
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from pvefleet.cluster.guest_identity import is_another_guest
@@ -315,6 +315,15 @@ def hold(files: Files, vmids: Iterable[int], by: str, now: int, site: Record | N
     write_record(files, RECORD, record)
 
 
+def record_missing_options(files: Files, options: Mapping[int, Sequence[str]]) -> None:
+    """Record the options that the configurations of these held guests lack, because a download has withheld them."""
+    record = _load(files)
+    for vmid, names in options.items():
+        if guest := record["guests"].get(str(vmid)):
+            guest["missing_options"] = list(dict.fromkeys((*guest.get("missing_options", ()), *names)))
+    write_record(files, RECORD, record)
+
+
 def release(files: Files, vmids: Iterable[int], keep: Collection[str] = ()) -> None:
     """Put back the recorded settings of these guests. An HA state that the operator has changed since is kept.
 
@@ -327,6 +336,7 @@ def release(files: Files, vmids: Iterable[int], keep: Collection[str] = ()) -> N
     for guest in guests.values():
         guest.update(complete=False, released=True)
         guest.pop("site", None)
+        guest.pop("missing_options", None)
     write_record(files, RECORD, record)
     replication_jobs = {job for guest in guests.values() for job in guest["replication_jobs"]} - set(keep)
 
@@ -411,7 +421,7 @@ def main(root: str, action: str, detail: str, *vmids: str) -> None:
     """Hold or release guests in the /etc/pve at *root*, discard their holds, or run ``stand-ins`` or ``onboot``.
 
     For a hold, *detail* is the holder, optionally followed by a space and the site as JSON. For a release, it is what
-    stays held. For ``discard``, it lists the VMIDs whose guests are gone.
+    stays held. For ``discard``, it lists the VMIDs whose guests are gone. ``missing-options`` takes them as JSON.
     """
     files = Mounted(Path(root))
     with locked(root, LOCKS) as now:
@@ -420,6 +430,8 @@ def main(root: str, action: str, detail: str, *vmids: str) -> None:
             hold(files, map(int, vmids), by, now, json.loads(site or "null"))
         elif action == "release":
             release(files, map(int, vmids), detail.split())
+        elif action == "missing-options":
+            record_missing_options(files, {int(vmid): names for vmid, names in json.loads(detail).items()})
         elif action == "stand-ins":
             add_stand_ins(files)
         elif action == "onboot":

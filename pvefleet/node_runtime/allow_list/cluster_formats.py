@@ -8,7 +8,7 @@ from pvefleet.node_runtime.allow_list.mounts import MOUNT_OPTIONS
 _OPTION_KEY = r"([a-z][a-z0-9_-]*):[ \t]*"
 
 
-def _sections(keys: str, *others: str, items: str = "(?!)") -> Format:
+def sections(keys: str, *others: str, items: str = "(?!)") -> Format:
     """Return the format with headers such as ``dir: local``, and indented options with the *keys*."""
     allowed = (
         r"[a-z][a-z0-9-]*:[ \t]*[\w.:-]+",
@@ -18,7 +18,7 @@ def _sections(keys: str, *others: str, items: str = "(?!)") -> Format:
     return Format((*others, *allowed), r"[ \t]*((?<=[ \t])[A-Za-z][\w.-]*|[a-z_-]+)[ \t]+", items)
 
 
-STORAGE = _sections(
+STORAGE = sections(
     r"content(?:-dirs)?|nodes|disable|shared|path|pool|data-pool|vgname|thinpool|base|mountpoint|is_mountpoint|format"
     r"|sparse|blocksize|snapshot-as-volume-chain|preallocation|server2?|port|export|share|subdir|smbversion|datastore"
     r"|portal|target|monhost|namespace|krbd|fuse|fs-name|volume|transport|username|domain|fingerprint|bwlimit|mkdir"
@@ -29,20 +29,20 @@ STORAGE = _sections(
     r"[ \t]+encryption-key[ \t]+(?:[0-9a-f]{2}:){7,31}[0-9a-f]{2}",
     items=MOUNT_OPTIONS,
 )
-REPLICATION = _sections(r"target|source|schedule|rate|disable|remove_job")
-HA = _sections(
+REPLICATION = sections(r"target|source|schedule|rate|disable|remove_job")
+HA = sections(
     r"state|group|max_restart|max_relocate|failback|auto-rebalance|nodes|restricted|nofailback|resources|affinity"
     r"|strict|disable|order",
     # A drain marks the rules that it has suspended.
     r"[ \t]+comment[ \t]+\[(?:suspended|unrestricted) by pvefleet for [\w.-]+\] ?(?P<comment>.*)",
 )._replace(has_trailing_comments=False)
-_BACKUP_KEYS = (
+BACKUP_KEYS = (
     r"enabled|schedule|repeat-missed|all|exclude|pool|vmid|node|storage|dumpdir|tmpdir|mode|compress|bwlimit|ionice"
     r"|prune-backups|remove|maxfiles|protected|fleecing|performance|pbs-change-detection-mode|notification-mode"
     r"|mailnotification|quiet|stdexcludes|lockwait|stopwait|pigz|zstd"
 )
-JOBS = _sections(rf"{_BACKUP_KEYS}|realm|scope|enable-new|remove-vanished")
-VZDUMP = Format((rf"(?:{_BACKUP_KEYS}):[ \t]*{WORDS}",), _OPTION_KEY)
+JOBS = sections(rf"{BACKUP_KEYS}|realm|scope|enable-new|remove-vanished")
+VZDUMP = Format((rf"(?:{BACKUP_KEYS}):[ \t]*{WORDS}",), _OPTION_KEY)
 MAPPING = Format(
     (r"[A-Za-z][\w-]*", r"[ \t]+map[ \t]+(?P<items>[^\r]*)", r"[ \t]+[a-z][\w-]*[ \t]+[01]"),
     r"[ \t]+([a-z][\w-]*)[ \t]+",

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from functools import partial
 
-from pvefleet.node_runtime.allow_list import cluster_formats, host_formats
+from pvefleet.node_runtime.allow_list import cluster_formats, host_formats, restore_formats
 from pvefleet.node_runtime.allow_list.guests import check_guest_line
 from pvefleet.node_runtime.allow_list.lines import Line, check_line
 
@@ -30,6 +30,7 @@ _FORMATS = {
     r"/etc/fstab": host_formats.FSTAB,
     r"/etc/ssh/sshd?_config(?:\.d/[^/]+\.conf)?": host_formats.SSH,
     r"/etc/sysctl(?:\.d/[^/]+)?\.conf": host_formats.SYSCTL,
+    **restore_formats.FORMATS,
 }
 
 
@@ -48,5 +49,8 @@ def check_file(path: str, data: bytes) -> tuple[Line, ...] | None:
 
     The lines are separated by line feeds, so the last one is usually empty. Encode them with ``surrogateescape``.
     """
+    for pattern, allowed in restore_formats.RECORDS.items():
+        if re.fullmatch(pattern, path):
+            return (restore_formats.check_record(allowed, data.decode(errors="surrogateescape")),)
     check = line_checker(path)
     return None if check is None else tuple(map(check, data.decode(errors="surrogateescape").split("\n")))

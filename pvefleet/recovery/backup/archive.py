@@ -15,7 +15,8 @@ from typing import Any
 from pvefleet.core.errors import UsageError
 from pvefleet.core.fingerprint import read_fingerprint
 from pvefleet.facts.replay import file_limits as limits
-from pvefleet.recovery.backup.contents import DATABASE, PEERS, PVE, Backup, BackupFile, HostFiles, is_secret
+from pvefleet.recovery.backup.contents import DATABASE, PEERS, PVE, Backup, BackupFile, HostFiles
+from pvefleet.recovery.backup.withheld import WithheldFile, WithheldSetting
 
 GZIP_MAGIC = b"\x1f\x8b\x08"
 MANIFEST = "manifest.json"
@@ -25,6 +26,10 @@ _IDENTITY = ("etc/corosync/authkey", "etc/pve/pve-root-ca.pem")
 _NAME = re.compile(r"\d{8}-\d{6}[\w-]*")
 _NODE = re.compile(r"\w[\w-]*")
 _SETTING = re.compile(r"etc/pve/(?!ha/manager_status|ha/crm_commands|nodes/[^/]+/lrm_status|priv/lock/|.*\.tmp\.\d+$)")
+_ALWAYS_DOWNLOADED = re.compile(
+    r"etc/(hosts|fstab|network/interfaces|pve/([^/]+|ha/[^/]+|nodes/[^/]+/(qemu-server|lxc)/[^/]+)\.(cfg|conf))"
+)
+"""Downloads up to 0.6.0 do not say what they have omitted. If one of these files is missing, they are damaged."""
 
 Entries = Mapping[str, BackupFile | str]
 """The regular files and the targets of the symbolic links in a backup, by path."""
@@ -97,6 +102,7 @@ def verify(entries: Entries, source: str) -> Backup:
             hosts,
             tuple(path for path in own.missing_secrets if _is_cluster_file(path)),
             tuple(map(str, manifest.get("problems", ()))),
+            {path: file for path, file in own.withheld.items() if _is_cluster_file(path)},
         )
     except (KeyError, ValueError, TypeError, AttributeError) as error:
         raise DamagedBackup(source, f"{MANIFEST} is not valid") from error
@@ -113,15 +119,23 @@ def _verify_node(entries: Entries, prefix: str, source: str) -> tuple[dict[str, 
         raise UsageError(message, hint="update pvefleet")
     if not (_NAME.fullmatch(manifest["name"]) and _NODE.fullmatch(manifest["node"])):
         raise ValueError("invalid name")
+    withheld = {
+        file.path: file
+        for file in map(_withheld_file, manifest.get("withheld", ()))
+        if not (prefix and _is_cluster_file(file.path))
+    }
+    digests = manifest["files"] | manifest.get("filtered_files", {})
+    is_old_download = "withheld" not in manifest and DATABASE not in entries
     files, missing = {}, []
-    for path, digest in manifest["files"].items():
+    for path, digest in digests.items():
         entry = entries.get(prefix + path)
         if isinstance(entry, BackupFile):
             if _digest(entry.data) != digest:
                 raise DamagedBackup(source, f"{prefix}{path} does not match its checksum")
             files[path] = entry
-        elif entry is None and not (prefix and _is_cluster_file(path)):
-            if not is_secret(path):
+        elif not (prefix and _is_cluster_file(path)):
+            is_omitted = not _ALWAYS_DOWNLOADED.fullmatch(path) if is_old_download else not digest
+            if not is_omitted:
                 raise DamagedBackup(source, f"{prefix}{path} is missing")
             missing.append(path)
     links = {
@@ -131,6 +145,10 @@ def _verify_node(entries: Entries, prefix: str, source: str) -> tuple[dict[str, 
     }
     # The first release stored no fingerprint, but the same digests are among the checksums.
     fingerprint = manifest.get("fingerprint") or ":".join(manifest["files"].get(path, "") for path in _IDENTITY)
+    # A withheld file has no checksum, but pmxcfs gives it the same size and time on every node.
+    versions = manifest["files"] | {
+        file["path"]: f"{digests[file['path']]} {file['size']} {file['time']}" for file in manifest.get("withheld", ())
+    }
     return manifest, HostFiles(
         manifest["node"],
         str(manifest["pve"]),
@@ -141,8 +159,15 @@ def _verify_node(entries: Entries, prefix: str, source: str) -> tuple[dict[str, 
         tuple(missing),
         dict(manifest.get("unread", {})),
         "unread" in manifest,
-        _digest(repr(sorted(item for item in manifest["files"].items() if _SETTING.match(item[0]))).encode()),
+        _digest(repr(sorted(item for item in versions.items() if _SETTING.match(item[0]))).encode()),
+        withheld,
     )
+
+
+def _withheld_file(entry: dict[str, Any]) -> WithheldFile:
+    settings = tuple(WithheldSetting(str(item["name"]), str(item["section"])) for item in entry["settings"])
+    path, owner, mode, time = (str(entry[key]) for key in ("path", "owner", "mode", "time"))
+    return WithheldFile(path, int(entry["size"]), owner, mode, time, settings)
 
 
 def _is_cluster_file(path: str) -> bool:
@@ -155,6 +180,7 @@ def _without_cluster_files(host: HostFiles) -> HostFiles:
         host,
         files={path: file for path, file in host.files.items() if not _is_cluster_file(path)},
         missing_secrets=tuple(path for path in host.missing_secrets if not _is_cluster_file(path)),
+        withheld={path: file for path, file in host.withheld.items() if not _is_cluster_file(path)},
     )
 
 

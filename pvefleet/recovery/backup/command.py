@@ -1,4 +1,4 @@
-"""``cluster.backup``: create a backup on every node. ``--to`` downloads the backups, without keys or encrypted."""
+"""``cluster.backup``: create a backup on every node. ``--to`` downloads the backups, filtered or encrypted."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ from pvefleet.facts.backup.keys import EXPORTED_KEYS
 from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.paths import project_root
+from pvefleet.node_runtime.programs import python_program
 from pvefleet.recovery.backup import store_command
 from pvefleet.recovery.backup.archive import DamagedBackup, peer_members, read_archive, with_peers
-from pvefleet.recovery.backup.contents import PEERS, PVE, SECRET_FILES, Backup, describe_secrets, secret_settings
+from pvefleet.recovery.backup.contents import Backup, describe_secrets
 from pvefleet.recovery.backup.encryption import DECRYPT, require_openssl
 from pvefleet.recovery.backup.open_command import are_same_cluster, passphrase_source
 from pvefleet.recovery.backup.report import BackupReport, BackupRow
@@ -31,6 +32,7 @@ from pvefleet.recovery.backup.retention import Download
 
 _SECONDS = 60.0
 _FETCH_SECONDS = 300.0
+_PLAIN_PROGRAM = "pvefleet.recovery.backup.plain_program"
 _KEY_FILE = re.compile(r"priv/storage/([\w.-]+)\.enc")
 _ADD_LINES = 'file=$1; shift; for line; do grep -qsxF "$line" "$file" || echo "$line" >>"$file" || exit; done'
 
@@ -46,7 +48,8 @@ class _Fetched:
 def backup(fleet: Fleet, *, to: str, with_secrets: bool, passphrase_file: str = "", keep: str = "") -> BackupReport:
     """Create a backup on every target, and download the backups to the directory *to* if it is given.
 
-    Keys and the database are downloaded only with *with_secrets* or a *passphrase_file*, and are then encrypted.
+    With *with_secrets* or a *passphrase_file*, the download is complete and encrypted. Otherwise each node sends only
+    what the allow list permits.
     Older downloads are deleted only if *keep* is given.
     """
     count = _parse_keep(keep)
@@ -139,7 +142,7 @@ def _download(fleet: Fleet, report: BackupReport, directory: Path, passphrase: b
         rows[node] = replace(
             rows[node],
             fetched=str(file),
-            secrets=() if passphrase else _secret_settings(written),
+            withheld=written.withheld_of(written.node),
             missing_secrets=describe_secrets(written.missing_secrets_of(written.node)),
             peers=peers,
         )
@@ -164,12 +167,14 @@ def _download(fleet: Fleet, report: BackupReport, directory: Path, passphrase: b
 
 
 def _backup_fetcher(name: str, with_secrets: bool) -> Callable[[Node], _Fetched]:
-    exclude = () if with_secrets else tuple(f"--exclude={pattern}" for pattern in SECRET_FILES)
-    argv = ("tar", "-C", str(FOLDER), "-cz", *exclude, name)
+    argv: tuple[str, ...] = ("tar", "-C", str(FOLDER), "-cz", name)
+    program = ""
+    if not with_secrets:
+        argv, program = ("python3", "-ISB", "-", f"{FOLDER}/{name}"), python_program(_PLAIN_PROGRAM)
 
     def work(node: Node) -> _Fetched:
-        result = node.run(argv, timeout=_FETCH_SECONDS)
-        reason = _last_line(result) or f"tar exited with status {result.exit}"
+        result = node.run(argv, timeout=_FETCH_SECONDS, stdin=program.encode())
+        reason = _last_line(result) or f"{argv[0]} exited with status {result.exit}"
         if result.exit == 0:
             try:
                 contents = read_archive(result.stdout, f"of {node.name}")
@@ -182,14 +187,6 @@ def _backup_fetcher(name: str, with_secrets: bool) -> Callable[[Node], _Fetched]
         raise OutcomeUnknown(node.name, f"the downloaded backup is incomplete: {reason}")
 
     return work
-
-
-def _secret_settings(written: Backup) -> tuple[str, ...]:
-    found = secret_settings({PVE + path: data for path, data in written.pve_files.items()})
-    for name, host in written.hosts.items():
-        lines = secret_settings({path: file.data for path, file in host.files.items()})
-        found += lines if name == written.node else tuple(f"{PEERS}{name}/{line}" for line in lines)
-    return tuple(sorted(found))
 
 
 def _key_records(stored: Sequence[Backup]) -> list[str]:

@@ -4,33 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any
 
 from pvefleet.core.fingerprint import ClusterFingerprint
+from pvefleet.recovery.backup.withheld import WithheldFile
 
-SECRET_FILES = (
-    "config.db",
-    "etc/pve/priv",
-    "etc/pve/nodes/*/priv",
-    "*.key",
-    "*.keyring",
-    "*.p12",
-    "etc/corosync/authkey",
-    "etc/corosync/qdevice",
-    "etc/corosync/qnetd",
-    "etc/ssh/ssh_host_*_key",
-    "etc/iscsi/iscsid.conf",
-    "etc/nvme/config.json",
-    "etc/nvme/discovery.conf",
-    "etc/nvme/tls-keys",
-    "etc/frr/frr.conf*",
-    "etc/systemd/network/*.netdev",
-    "usr/local/lib/systemd/network/*.netdev",
-)
-"""Files that are downloaded only with ``--with-secrets``. The database contains everything in /etc/pve."""
 DATABASE = "config.db"
 PVE = "etc/pve/"
 PEERS = "peers/"
@@ -50,33 +31,10 @@ _SECRET_NAMES = (
     ("etc/pve/priv/tfa.cfg", "second factors"),
     ("etc/pve/priv/token.cfg", "API tokens"),
     ("etc/pve/nodes/*.key", "TLS keys"),
-    ("etc/ssh/*", "SSH host keys"),
-    ("etc/iscsi/*", "iSCSI settings"),
-    ("etc/frr/*", "FRR settings"),
-    ("*", "other private files"),
+    ("etc/ssh/ssh_host_*", "SSH host keys"),
+    ("*", "other files"),
 )
-_GUEST_CONFIG = re.compile(r"etc/pve/nodes/[^/]+/(?:qemu-server|lxc)/.+")
-_FREE_FORM = re.compile(r"env|args|lxc\.(?:environment|init\.cmd|hook\.)[\w.]*|entrypoint")
-"""Options of a guest that often carry a secret without naming it."""
-_SECRET_KEY = re.compile(r"(?:.*[_.-])?(?:\w*pass(?:word|wd|phrase)|secret|token|key|psk)", re.IGNORECASE)
-_SECRET_VALUE = re.compile(
-    r"(?:pass(?:word|wd|phrase)?|secret|token|api[_-]?key)\w*\s*(?:[=:]|%3A)|://[^/@\s]+:[^/@\s]+@", re.IGNORECASE
-)
-_OPTION = re.compile(r"\s*([A-Za-z][\w.-]*)(?:\s*[:=]\s*|\s+)(\S.*)")
-_NOT_SCANNED = re.compile(
-    r"RESTORE|manifest\.json|.*corosync\.conf.*|.*\.(?:pem|pub)|etc/network/if-[a-z-]+\.d/.*|layout/.*|etc/lvm/.*"
-)
-"""Files that would give false positives: corosync's token is a timeout, and ifupdown's hooks are programs."""
-
-
-def is_secret(path: str) -> bool:
-    """Check whether a download without secrets omits *path*. This matches as ``tar --exclude`` does."""
-    return any(
-        fnmatchcase(path, f"{before}{pattern}{after}")
-        for pattern in SECRET_FILES
-        for before in ("", "*/")
-        for after in ("", "/*")
-    )
+"""Labels for messages only. The allow list decides what is downloaded."""
 
 
 def describe_secrets(paths: tuple[str, ...]) -> tuple[str, ...]:
@@ -124,6 +82,7 @@ class HostFiles:
         unread: why a file or a part of the layout could not be saved, by path.
         has_host_settings: false for an older backup, which has only the corosync and network configuration.
         settings_digest: identifies the content of /etc/pve on this node, without the status files of HA.
+        withheld: the details of the omitted and the filtered files, by path. Downloads up to 0.6.0 have none.
     """
 
     node: str
@@ -136,6 +95,7 @@ class HostFiles:
     unread: Mapping[str, str]
     has_host_settings: bool
     settings_digest: str = ""
+    withheld: Mapping[str, WithheldFile] = field(default_factory=dict)
 
     @property
     def nics(self) -> tuple[Nic, ...] | None:
@@ -175,6 +135,7 @@ class Backup:
         hosts: the host files by node name. An older backup has only those of :attr:`node`.
         missing_secrets: config.db and the files in ``etc/pve/`` that the download omitted.
         problems: the inconsistencies that :attr:`node` found in its database when it made the backup.
+        withheld: the details of the omitted and the filtered files among config.db and ``etc/pve/``, by path.
     """
 
     name: str
@@ -188,6 +149,7 @@ class Backup:
     hosts: Mapping[str, HostFiles] = field(repr=False)
     missing_secrets: tuple[str, ...]
     problems: tuple[str, ...] = ()
+    withheld: Mapping[str, WithheldFile] = field(default_factory=dict)
 
     @property
     def made_at(self) -> str:
@@ -211,36 +173,13 @@ class Backup:
         """Return the paths of all secrets that a restore of *node* lacks."""
         return self.missing_secrets + (self.hosts[node].missing_secrets if node in self.hosts else ())
 
+    def withheld_of(self, node: str) -> tuple[WithheldFile, ...]:
+        """Return the omitted and the filtered files of /etc/pve and of *node*."""
+        return (*self.withheld.values(), *(self.hosts[node].withheld.values() if node in self.hosts else ()))
+
     def redacted_files_of(self, node: str) -> tuple[str, ...]:
-        """Return the paths that contain a placeholder from a recording. ``cluster.backup`` itself never redacts."""
+        """Return the paths that contain a placeholder from a recording. ``cluster.backup`` itself writes none."""
         files = {PVE + path: data for path, data in self.pve_files.items()}
         if node in self.hosts:
             files |= {path: file.data for path, file in self.hosts[node].files.items()}
         return tuple(sorted(path for path, data in files.items() if _REDACTED.search(data)))
-
-
-def secret_settings(files: Mapping[str, bytes]) -> tuple[str, ...]:
-    """Return ``PATH: KEY, KEY`` for each file with settings that may be secret. No value is returned."""
-    keys = {path: sorted(set(_keys(path, data))) for path, data in files.items() if not _NOT_SCANNED.fullmatch(path)}
-    return tuple(f"{path}: {', '.join(found)}" for path, found in sorted(keys.items()) if found)
-
-
-def _keys(path: str, data: bytes) -> Iterator[str]:
-    is_guest_config = _GUEST_CONFIG.fullmatch(path) is not None
-    for line in data.decode("utf-8", "replace").splitlines():
-        if line.startswith("#"):
-            if _SECRET_VALUE.search(line):
-                yield "description"
-        elif path == "etc/fstab":
-            if _SECRET_VALUE.search(line):
-                yield "mount options"
-        elif option := _OPTION.fullmatch(line):
-            key, value = option.groups()
-            if path.endswith("/user.cfg") and key == "token":
-                continue  # The line has only the name of an API token.
-            if (
-                _SECRET_KEY.fullmatch(key)
-                or _SECRET_VALUE.search(value)
-                or (is_guest_config and _FREE_FORM.fullmatch(key))
-            ):
-                yield key

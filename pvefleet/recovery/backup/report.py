@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.core.errors import ExitCode
+from pvefleet.recovery.backup.withheld import WithheldFile
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,12 +22,13 @@ class BackupRow:
         error: why the backup was not created or not downloaded; empty on success.
         fingerprint: identifies the cluster: the SHA-256 digests of its authkey and of its CA certificate, separated by
             a colon. A digest is empty if the file does not exist.
-        secrets: the settings in the fetched, unencrypted file that may contain secrets, as ``PATH: KEY, KEY``.
+        secrets: always empty, because an unencrypted file has only settings that are on the allow list.
         missing_secrets: the kinds of secret that the fetched file omits, and that a restore needs.
         peers: the other nodes whose host files are in the fetched file.
         warnings: the parts that could not be saved or recorded, each with the reason.
         complete: false if the database is suspect or a host file is missing. Such a backup replaces no older one.
         removed: the older backups that were deleted from the node.
+        withheld: the files of this node and of /etc/pve that the fetched file omits, or has only in part.
     """
 
     node: str
@@ -43,6 +45,7 @@ class BackupRow:
     warnings: tuple[str, ...] = ()
     complete: bool = False
     removed: tuple[str, ...] = ()
+    withheld: tuple[WithheldFile, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

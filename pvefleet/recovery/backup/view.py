@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.formatting import count
-from pvefleet.recovery.backup.contents import PEERS
 from pvefleet.recovery.backup.report import BackupReport, BackupRow
 from pvefleet.views.console import print_message
 from pvefleet.views.rows import Cell, Column, print_rows
 
-_MAX_LISTED = 10
+_MAX_LISTED = 5
 
 
 def print_backup(report: BackupReport, console: Console) -> None:
@@ -39,14 +40,6 @@ def print_backup(report: BackupReport, console: Console) -> None:
         console.print(Text(f"Removed {count(len(report.removed), 'older download')}."))
     for note in report.notes:
         print_message("", "", Text(note, "warn"), console)
-    if secrets := sorted({line for row in report.nodes for line in row.secrets if not line.startswith(PEERS)}):
-        console.print()
-        console.print(Text("The fetched backups are not encrypted, and these settings may contain secrets:", "warn"))
-        for line in secrets[:_MAX_LISTED]:
-            console.print(Text(f"  {line}"), soft_wrap=True)
-        if unlisted := secrets[_MAX_LISTED:]:
-            console.print(Text(f"  and {count(len(unlisted), 'more file')}; --json lists all"))
-        console.print(Text("With --with-secrets, the files are encrypted."))
 
 
 def _print_what_a_restore_needs(report: BackupReport, console: Console) -> None:
@@ -54,10 +47,23 @@ def _print_what_a_restore_needs(report: BackupReport, console: Console) -> None:
     if missing := dict.fromkeys(kind for row in fetched for kind in row.missing_secrets):
         console.print()
         console.print(Text(f"These files cannot rebuild a lost cluster. They lack {', '.join(missing)}.", "warn"))
+        _print_withheld(fetched, console)
         console.print(Text("For a complete backup, add --with-secrets."))
     elif len(fetched) > 1 and all(row.complete and len(row.peers) == len(fetched) - 1 for row in fetched):
         nodes = ", ".join(row.node for row in fetched)
         console.print(Text(f"Each file can restore {nodes}. Keep one, and the passphrase, outside the cluster."))
+
+
+def _print_withheld(rows: Sequence[BackupRow], console: Console) -> None:
+    files = [file for row in rows for file in row.withheld]
+    omitted, filtered = ({file.path for file in files if bool(file.settings) is is_part} for is_part in (False, True))
+    console.print(Text(f"Withheld: {count(len(omitted), 'whole file')}, and parts of {count(len(filtered), 'file')}."))
+    lines = sorted({file.summary for file in files if file.effective_settings and file.path.startswith("etc/")})
+    for line in lines[:_MAX_LISTED]:
+        console.print(Text(f"  {line}"), soft_wrap=True)
+    if unlisted := lines[_MAX_LISTED:]:
+        console.print(Text(f"  and settings in {count(len(unlisted), 'more file')}"))
+    console.print(Text("The file WITHHELD in each archive, and --json, list everything."))
 
 
 def _row(row: BackupRow) -> list[Cell]:

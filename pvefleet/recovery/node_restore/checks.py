@@ -15,8 +15,10 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings import node_restore as kinds
 from pvefleet.findings.evidence import SIGN_OF_LIFE
 from pvefleet.guests.steps.gates import format_vmids
-from pvefleet.recovery.backup.contents import Backup, describe_secrets
-from pvefleet.recovery.node_restore.network import is_same_hardware, network_files
+from pvefleet.recovery.backup.contents import DATABASE, Backup, HostFiles, describe_secrets
+from pvefleet.recovery.backup.withheld import WithheldFile
+from pvefleet.recovery.node_restore import host_files
+from pvefleet.recovery.node_restore.network import is_network_file, is_same_hardware, network_files
 from pvefleet.recovery.node_restore.situation import (
     Mode,
     Situation,
@@ -28,6 +30,8 @@ from pvefleet.recovery.node_restore.situation import (
     state_of,
 )
 
+_SETTINGS_FILE = re.compile(r"etc/pve/(?!priv/).*(?:\.cfg|\.conf|\.fw|\.cron|/config)")
+"""Selects the omitted files that the plan names. The list on the node has all of them."""
 _POWER_OFF = (
     manual_step("Power the old server off, and keep it off"),
     pvefleet_step("Then check what responds", "pvefleet cluster.nodes"),
@@ -246,19 +250,37 @@ def _network_findings(situation: Situation) -> Iterator[Finding]:
 
 def _completeness_findings(situation: Situation, backup: Backup) -> Iterator[Finding]:
     name, host = situation.node.name, situation.host
-    gaps: list[str] = []
     if situation.mode is Mode.REBUILD and backup.missing_secrets:
-        paths = tuple(path for path in backup.missing_secrets_of(situation.node.pve_name) if path != "config.db")
-        yield kinds.SECRETS_MISSING.finding(name, "the backup was downloaded without secrets", describe_secrets(paths))
-    elif host and (paths := tuple(path for path in host.missing_secrets if not path.startswith("etc/corosync/"))):
-        gaps += describe_secrets(paths)
+        paths = tuple(path for path in backup.missing_secrets_of(situation.node.pve_name) if path != DATABASE)
+        settings = [file.summary for file in backup.withheld.values() if file.effective_settings]
+        files = [f"{path}: whole file" for path in backup.missing_secrets if _SETTINGS_FILE.fullmatch(path)]
+        evidence = (*describe_secrets(paths), *files, *settings)
+        yield kinds.SECRETS_MISSING.finding(name, "the backup was downloaded without secrets", evidence)
     if host is None:
-        gaps.append("all host files")
-    else:
-        gaps += [] if network_files(host) else ["the network configuration"]
-        gaps += [] if host.has_host_settings else ["SSH host keys, mounts and kernel settings"]
+        yield kinds.BACKUP_INCOMPLETE.finding(name, f"for {name}, the backup lacks: all host files")
+        return
+    installed = _installed_files(situation, host)
+    if incomplete := [file for file in installed if file.effective_settings or not file.settings]:
+        message = f"the backup has only parts of {listed([f'/{file.path}' for file in incomplete])}"
+        yield kinds.SETTINGS_WITHHELD.finding(name, message, [file.summary for file in incomplete])
+    missing = tuple(filter(host_files.is_used, host.missing_secrets))
+    evidence = (*(f"{path}: whole file" for path in missing if not path.startswith("etc/ssh/ssh_host_")),)
+    gaps = [*describe_secrets(missing)]
+    if commented := [f"/{file.path}" for file in installed if file not in incomplete]:
+        gaps.append(f"the comments in {', '.join(commented)}")
+    gaps += [] if network_files(host) else ["the network configuration"]
+    gaps += [] if host.has_host_settings else ["SSH host keys, mounts and kernel settings"]
     if gaps:
-        yield kinds.BACKUP_INCOMPLETE.finding(name, f"for {name}, the backup lacks: {'; '.join(gaps)}")
+        yield kinds.BACKUP_INCOMPLETE.finding(name, f"for {name}, the backup lacks: {'; '.join(gaps)}", evidence)
+
+
+def _installed_files(situation: Situation, host: HostFiles) -> list[WithheldFile]:
+    """Return the filtered files that the restore takes settings from, and the omitted parts of its network."""
+    paths = {"etc/hosts", "etc/fstab", *host_files.safe_files(host), *host_files.data_mount_units(host)}
+    paths &= host.files.keys()
+    if situation.network[0]:
+        paths |= set(filter(is_network_file, host.withheld))
+    return [file for path, file in host.withheld.items() if path in paths]
 
 
 def _guest_findings(situation: Situation, added: Collection[int]) -> Iterator[Finding]:

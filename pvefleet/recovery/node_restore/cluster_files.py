@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from fnmatch import fnmatchcase
 
 from pvefleet.facts.backup.node_restore import ORIGIN
 from pvefleet.guests.backup import hold_program
-from pvefleet.recovery.backup.contents import Backup
+from pvefleet.guests.backup.etc_pve_on_node import split_snapshots
+from pvefleet.recovery.backup.contents import PVE, Backup
 
 _GUEST_CONFIG = re.compile(r"nodes/([^/]+)/(qemu-server|lxc)/([0-9]+)\.conf")
 _RUNTIME_STATE = ("ha/manager_status", "ha/crm_commands", "nodes/*/lrm_status", "priv/lock/*", "corosync.conf.new")
@@ -30,6 +32,27 @@ def guest_configs(files: Mapping[str, object], node: str = "") -> dict[int, str]
 def without_backup_lock(config: bytes) -> bytes:
     """Return a guest configuration without the lock of a vzdump task that was running at the time."""
     return re.sub(rb"(?m)^lock: *backup\n", b"", config)
+
+
+def withheld_options(backup: Backup) -> dict[int, tuple[str, ...]]:
+    """Return the options that the download has removed from each guest's current configuration.
+
+    A plain name is missing until the guest has that option. For any other entry, only the operator can tell.
+    """
+    options: dict[int, tuple[str, ...]] = {}
+    for vmid, path in guest_configs(backup.pve_files).items():
+        file, config = backup.withheld.get(PVE + path), split_snapshots(backup.pve_files[path].decode("latin-1"))[0]
+        settings = file.effective_settings if file else ()
+        lines = Counter(setting for setting in settings if not setting.section.startswith("["))
+        present = re.findall(r"(?m)^([\w.-]+)\s*[:=]", config)
+        for setting, count in lines.items():
+            name = setting.name
+            if setting.section:
+                name = f"{name} in {setting.section}"
+            elif name in present or count > 1:
+                name = f"{name} ({count} of its lines)"
+            options[vmid] = (*options.get(vmid, ()), name)
+    return options
 
 
 class _InMemory:
@@ -73,6 +96,7 @@ def rebuilt_files(backup: Backup, *, by: str, now: int) -> dict[str, bytes | Non
     for path in {*filter(_GUEST_CONFIG.fullmatch, files)} - {*guest_configs(files).values()}:
         files[f"{path}.duplicate"] = files.pop(path)
     hold_program.hold(_InMemory(files), guest_configs(files), by, now)
+    hold_program.record_missing_options(_InMemory(files), withheld_options(backup))
     files[ORIGIN] = origin_content(backup, now)
     nodes = {path.split("/")[1] for path in backup.pve_files if fnmatchcase(path, "nodes/*/*")} | {backup.node}
     directories = (*_DIRECTORIES, *(f"nodes/{node}/{name}" for node in sorted(nodes) for name in _NODE_DIRECTORIES))

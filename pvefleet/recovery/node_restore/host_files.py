@@ -8,11 +8,11 @@ So are the jobs of pve-zsync and sanoid, which could overwrite or prune the repl
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 
 from parsers.storage_cfg import Storage
-from pvefleet.recovery.backup.contents import BackupFile, HostFiles
+from pvefleet.recovery.backup.contents import PVE, Backup, BackupFile, HostFiles
 from pvefleet.storage.types import is_local_zfs
 
 _SAFE = (
@@ -45,6 +45,7 @@ _REVIEW = (
     "etc/sanoid/*",
 )
 _HOST_KEY = "etc/ssh/ssh_host_*_key"
+_MOUNT_UNITS = "etc/systemd/system/*.mount"
 _SYSTEM_MOUNT = re.compile(r"/|/(boot|dev|efi|etc|proc|run|sys|usr)(/.*)?|/(home|opt|root|tmp|var|var/(lib|log|tmp))")
 _UNSAFE_SOURCE = re.compile(r"/dev/((sd|vd|hd|xvd|nvme|md|dm-)[^/]*|pve/.*|mapper/pve-.*|zvol/rpool/.*)|rpool(/.*)?")
 """Devices whose name may now belong to another disk, and volumes of the old system disk."""
@@ -62,8 +63,16 @@ def host_keys(host: HostFiles) -> dict[str, BackupFile]:
 
 
 def safe_files(host: HostFiles) -> dict[str, BackupFile]:
-    """Return the files that are restored as they are."""
-    return host_keys(host) | _matching(host, _SAFE)
+    """Return the files that are restored as they are, unless the download has left nothing of them."""
+    files = {
+        path: file for path, file in _matching(host, _SAFE).items() if file.data.strip() or path not in host.withheld
+    }
+    return host_keys(host) | files
+
+
+def is_used(path: str) -> bool:
+    """Check whether a restore installs the host file *path*, or saves it for review."""
+    return any(fnmatchcase(path, glob) for glob in (_HOST_KEY, *_SAFE, *_REVIEW, _MOUNT_UNITS))
 
 
 def review_files(host: HostFiles) -> dict[str, BackupFile]:
@@ -95,7 +104,7 @@ def data_fstab_lines(host: HostFiles) -> tuple[str, ...]:
 
 
 def _mount_units(host: HostFiles) -> dict[str, BackupFile]:
-    return _matching(host, ("etc/systemd/system/*.mount",))
+    return _matching(host, (_MOUNT_UNITS,))
 
 
 def data_mount_units(host: HostFiles) -> dict[str, BackupFile]:
@@ -109,10 +118,13 @@ def data_mount_units(host: HostFiles) -> dict[str, BackupFile]:
     return units
 
 
-def routing_packages(host: HostFiles | None, pve_files: Mapping[str, bytes]) -> tuple[str, ...]:
+def routing_packages(host: HostFiles | None, backup: Backup) -> tuple[str, ...]:
     """Return the packages whose configuration only the node's own network reload generates: routing and DHCP."""
+    pve_files, routing_files = backup.pve_files, ("sdn/controllers.cfg", "sdn/fabrics.cfg")
     zones, daemons = pve_files.get("sdn/zones.cfg", b""), host.files.get("etc/frr/daemons") if host else None
-    has_routing = any(pve_files.get(f"sdn/{name}.cfg", b"").strip() for name in ("controllers", "fabrics"))
+    has_routing = any(
+        pve_files.get(path, b"").strip() or PVE + path in backup.missing_secrets for path in routing_files
+    )
     has_routing |= daemons is not None and re.search(rb"(?m)^(bgp|ospf6?|fabric|isis)d=yes", daemons.data) is not None
     has_dhcp = re.search(rb"(?m)^\s+dhcp\s+dnsmasq", zones) is not None
     return ("frr", "frr-pythontools") * has_routing + ("dnsmasq",) * has_dhcp

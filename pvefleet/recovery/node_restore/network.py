@@ -32,9 +32,12 @@ def network_files(host: HostFiles | None) -> dict[str, BackupFile]:
     """Return the files that define the interfaces; none if the backup lacks the main file."""
     if host is None or _MAIN_FILE not in host.files:
         return {}
-    return {
-        path: file for path, file in host.files.items() if path == _MAIN_FILE or path.startswith(f"{_MAIN_FILE}.d/")
-    }
+    return {path: file for path, file in host.files.items() if is_network_file(path)}
+
+
+def is_network_file(path: str) -> bool:
+    """Check whether the host file *path* defines interfaces."""
+    return path == _MAIN_FILE or path.startswith(f"{_MAIN_FILE}.d/")
 
 
 def _config(files: Mapping[str, BackupFile]) -> NetworkConfig:

@@ -23,6 +23,7 @@ from typing import Any, NoReturn
 from pvefleet.node_runtime.durable_files import replace_file, sync_path
 
 DIRECTORY = "var/lib/pvefleet/restore"
+WITHHELD_LIST = f"{DIRECTORY}/WITHHELD"
 REVERT_SECONDS = 120
 _REFUSED = 75
 _REVERT_UNIT = "pvefleet-restore-revert"
@@ -146,6 +147,8 @@ class Restore:
         self.payload = json.loads(payload)
         self._write(f"{DIRECTORY}/program.py", self.payload["program"].encode())
         self._write(f"{DIRECTORY}/payload.json", payload)
+        if withheld := self.payload.get("withheld"):
+            self._write(WITHHELD_LIST, withheld.encode(errors="replace"))
         if "network-trial" in self.state["stages"]:
             # An aborted run has left its trial behind. This login proves that the network works as it is.
             self._remove(f"{_INTERFACES}.new")

@@ -21,10 +21,13 @@ from pvefleet.guests.comparison.unconfigured import owed_without_config
 from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.owed import WITHOUT_CONFIG, ended_holds, owed_starts, recorded_starts
+from pvefleet.guests.start_checks import missing_options
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.recovery.node_restore import host_files
+from pvefleet.recovery.node_restore.cluster_files import withheld_options
 from pvefleet.recovery.node_restore.disks import disk_problem, is_releasable, open_doubt
+from pvefleet.recovery.node_restore.node_program import WITHHELD_LIST
 from pvefleet.recovery.node_restore.premise import RestorePremise, corosync_files
 from pvefleet.recovery.node_restore.situation import (
     Mode,
@@ -82,12 +85,28 @@ def unverified_guests(situation: Situation) -> dict[int, str]:
     }
 
 
+def incomplete_guests(situation: Situation, added: Collection[int]) -> dict[int, tuple[str, ...]]:
+    """Return the options that a download has withheld from the guests that are held already, or are *added*."""
+    options = withheld_options(situation.backup) if situation.backup else {}
+    if situation.mode is Mode.REBUILD:
+        return options
+    held = {vmid: missing_options(situation.facts, vmid) for vmid in situation.owners}
+    return {vmid: names for vmid, names in (held | {vmid: options.get(vmid, ()) for vmid in added}).items() if names}
+
+
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """The guests to release without verification, and the nodes, storages and standbys that need not be compared."""
+    """The risks that the operator has accepted.
+
+    Attributes:
+        guests: the guests to release without verification.
+        doubts: the nodes, storages and standbys that need not be compared.
+        incomplete: the guests to release although their configurations lack options.
+    """
 
     guests: frozenset[int] = frozenset()
     doubts: frozenset[str] = frozenset()
+    incomplete: frozenset[int] = frozenset()
 
 
 def _may_release(situation: Situation, guest: PlacedGuest, accepted: Accepted, *, is_later: bool) -> bool:
@@ -133,6 +152,8 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Accept
     kept = {vmid for vmid, guest in held.items() if not guest.released}
     hold = [vmid for vmid, (owner, _) in owners.items() if (owner in restored or vmid in added) and vmid not in kept]
     candidates = {*hold, *(vmid for vmid, guest in held.items() if is_releasable(guest)), *accepted.guests}
+    incomplete = incomplete_guests(situation, added)
+    candidates -= incomplete.keys() - accepted.incomplete
     guests = [
         PlacedGuest(vmid, kind, members[owner].name)
         for vmid, (owner, kind) in sorted(owners.items())
@@ -161,6 +182,7 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Accept
         starts_qdevice=is_fresh and _has_qdevice(situation) and not _why_no_qdevice(situation),
         jobs=_jobs_to_disable(situation, finishing),
         added=added,
+        missing_options=tuple((vmid, incomplete[vmid]) for vmid in added if vmid in incomplete),
         hold=() if mode is Mode.REBUILD else tuple(sorted(hold)),
         finishing=tuple(member.name for member in finishing),
         guests=tuple(guests),
@@ -171,7 +193,7 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Accept
         settled=_settled(situation) if compares else (),
         stopped_backups=_stopped_backups(held) if compares else (),
         notes=tuple(_notes(situation)) if is_fresh else (),
-        routing=host_files.routing_packages(host, situation.backup.pve_files) if is_fresh and situation.backup else (),
+        routing=host_files.routing_packages(host, situation.backup) if is_fresh and situation.backup else (),
     )
 
 
@@ -286,7 +308,10 @@ def _notes(situation: Situation) -> Iterator[str]:
     name = situation.node.name
     if _has_qdevice(situation) and (reason := _why_no_qdevice(situation)):
         yield f"The QDevice client of {name} was not started, because {reason}"
-    if situation.backup and "ceph.conf" in situation.backup.pve_files:
+    backup = situation.backup
+    if backup and backup.withheld:
+        yield f"The backup lacked files and settings. Enter them again; /{WITHHELD_LIST} on {name} lists them"
+    if backup and ("ceph.conf" in backup.pve_files or "etc/pve/ceph.conf" in backup.missing_secrets):
         yield f"Ceph was not restored on {name}. For the steps: {PROGRAM} runbook.show restore-node --set node={name}"
     if situation.unreachable_peers:
         names = ", ".join(peer.name for peer in situation.unreachable_peers)

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from pvefleet.facts.backup.node_restore import ORIGIN
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.node_runtime.programs import python_program
-from pvefleet.recovery.backup.contents import BackupFile
+from pvefleet.recovery.backup.contents import PVE, BackupFile
+from pvefleet.recovery.backup.withheld import listing
 from pvefleet.recovery.node_restore import cluster_files, host_files
 from pvefleet.recovery.node_restore.disks import HOLDER
 from pvefleet.recovery.node_restore.network import NetworkPlan, network_files, with_new_names
@@ -45,6 +46,7 @@ class RestorePremise:
         unrecorded, settled: the VMIDs without a configuration that the status reports from now on, and no longer.
         stopped_backups: the backup jobs that holds of an earlier release have disabled without a stand-in.
         routing: the packages for the routing and DHCP services that the restore does not start.
+        missing_options: the options that the download has withheld from each of the *added* guests.
     """
 
     mode: Mode
@@ -76,6 +78,7 @@ class RestorePremise:
     unrecorded: tuple[int, ...] = ()
     settled: tuple[int, ...] = ()
     stopped_backups: tuple[str, ...] = ()
+    missing_options: tuple[tuple[int, tuple[str, ...]], ...] = ()
 
 
 def program_text() -> str:
@@ -116,11 +119,16 @@ def payload(premise: RestorePremise, inputs: Inputs, *, attempt: str, now: int) 
     hosts = {"etc/hosts": host.files["etc/hosts"]} if host and premise.restores_hosts else {}
     pve = cluster_files.rebuilt_files(backup, by=HOLDER, now=now) if mode is Mode.REBUILD else {}
     configs = cluster_files.guest_configs(backup.pve_files, premise.pve_name)
+    withheld = backup.withheld_of(premise.pve_name)
+    if mode is not Mode.REBUILD:
+        restored = {PVE + configs[vmid] for vmid in premise.added}
+        withheld = tuple(file for file in withheld if file.path not in backup.withheld or file.path in restored)
     content = {
         "attempt": attempt,
         "program": program_text(),
         "lasting": ["network", "joining", *(("joined", "standalone", "finished") if mode is Mode.FINISH else ())],
         "name": premise.pve_name,
+        "withheld": listing(withheld) if withheld else "",
         "files": _group((host_files.safe_files(host) if host else {}) | (hosts if mode is Mode.HOST_ONLY else {})),
         "review": _group(host_files.review_files(host) if host else {}),
         "network": _group(with_new_names(network_files(host), premise.network.nics) if premise.network else {}),

@@ -27,17 +27,24 @@ from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
-from pvefleet.findings.node_restore import DISKS_NOT_VERIFIED
+from pvefleet.findings.node_restore import DISKS_NOT_VERIFIED, GUEST_OPTIONS_MISSING
 from pvefleet.findings.standby import STANDBY_NOT_CHECKED
 from pvefleet.findings.unexplained_data import DATA_NOT_COMPARED
 from pvefleet.guests.backup import standby
 from pvefleet.guests.comparison import compare
 from pvefleet.guests.comparison.staleness import awaits_verification, is_from_rebuild
+from pvefleet.guests.start_checks import missing_options_finding
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.pending_imports import blocking_import_findings, imports_into
 from pvefleet.recovery.node_restore import disks, replication_jobs, way_forward
 from pvefleet.recovery.node_restore.checks import restore_findings
-from pvefleet.recovery.node_restore.planning import Accepted, build_premise, guests_to_add, unverified_guests
+from pvefleet.recovery.node_restore.planning import (
+    Accepted,
+    build_premise,
+    guests_to_add,
+    incomplete_guests,
+    unverified_guests,
+)
 from pvefleet.recovery.node_restore.premise import RestorePremise, payload
 from pvefleet.recovery.node_restore.situation import Inputs, Mode, Situation, state_of
 from pvefleet.recovery.node_restore.steps import STAGE_STEP, RestoreSteps, guest_lane, record_steps
@@ -71,7 +78,7 @@ class RestoreNode(Procedure[RestorePremise]):
             )
         ),
         keeps_backup=True,
-        per_guest_codes=frozenset({DISKS_NOT_VERIFIED, *_DOUBT_CODES}),
+        per_guest_codes=frozenset({DISKS_NOT_VERIFIED, GUEST_OPTIONS_MISSING, *_DOUBT_CODES}),
         next_task="cluster.status",
     )
 
@@ -127,8 +134,12 @@ class RestoreNode(Procedure[RestorePremise]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         situation = self.situation(facts)
+        added = guests_to_add(situation, self.guests) if self.backup else ()
         if self.backup:
-            yield from restore_findings(situation, stated_off=self.off, added=guests_to_add(situation, self.guests))
+            yield from restore_findings(situation, stated_off=self.off, added=added)
+        for vmid, names in sorted(incomplete_guests(situation, added).items()):
+            if vmid in added or (not self.backup and situation.owners[vmid][0] == situation.node.pve_name):
+                yield missing_options_finding(vmid, names)
         comparison = situation.comparison
         for vmid, problem in unverified_guests(situation).items():
             yield way_forward.held_guest_finding(facts, comparison, vmid, problem)
@@ -153,6 +164,7 @@ class RestoreNode(Procedure[RestorePremise]):
         return Accepted(
             frozenset(int(subject) for code, _, subject in risks if code == DISKS_NOT_VERIFIED),
             frozenset(subject for code, _, subject in risks if code in _DOUBT_CODES),
+            frozenset(int(subject) for code, _, subject in risks if code == GUEST_OPTIONS_MISSING),
         )
 
     def premise(self, facts: ClusterFacts) -> RestorePremise:

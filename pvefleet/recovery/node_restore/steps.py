@@ -261,6 +261,8 @@ class RestoreSteps:
             yield self._discard()
         if late := [vmid for vmid in premise.hold if vmid not in early]:
             yield hold.hold_step(node, late, id="hold-joined", by=disks.HOLDER, gate_timeout=_SHORT_TIMEOUT)
+        if premise.missing_options:
+            yield hold.missing_options_step(node, dict(premise.missing_options))
         yield from map(_finish, premise.finishing)
 
     def _stage(self) -> ActionStep:

@@ -28,6 +28,7 @@ from pvefleet.guests.comparison.model import Comparison
 from pvefleet.guests.comparison.staleness import awaits_verification, is_from_rebuild, listed_backups
 from pvefleet.guests.inventory import Guest, guests_by_vmid
 from pvefleet.guests.owed import held_guests
+from pvefleet.guests.start_checks import missing_options, missing_options_finding
 from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.recovery.node_restore import disks
 
@@ -115,10 +116,15 @@ def first_action(facts: ClusterFacts, comparison: Comparison, *, node: str, acce
     problems = {guest.vmid: disks.disk_problem(facts, members[guest.node], guest.vmid, comparison) for guest in held}
     findings = unconfigured_findings(facts, comparison)
     findings += (held_guest_finding(facts, comparison, vmid, problem) for vmid, problem in problems.items() if problem)
+    incomplete = {
+        vmid: names for vmid, problem in problems.items() if not problem and (names := missing_options(facts, vmid))
+    }
+    findings += (missing_options_finding(vmid, names) for vmid, names in incomplete.items())
     unread = [finding for finding in unread_findings(facts, comparison) if finding.subject not in accepted]
     if unread and any(is_from_rebuild(facts, guest.vmid) for guest in held):
         return next_steps(unread[0].advice, unread[0].code)
-    if ready := next((guest.node for guest in held if not problems[guest.vmid] and guest.node != node), ""):
+    verified = (guest for guest in held if not problems[guest.vmid] and guest.vmid not in incomplete)
+    if ready := next((guest.node for guest in verified if guest.node != node), ""):
         return (suggest(f"{PROGRAM} node.restore {ready}"),)
     first = min(findings, key=_needs_decision, default=None)
     if first is None:

@@ -102,7 +102,7 @@ def test_backup_without_secrets_lists_the_secrets_that_a_restore_will_lack(plain
     present(plain, as_json=False, out=(out := io.StringIO()), width=400)
 
     assert SECRET not in gzip.decompress(file.read_bytes())
-    assert set(opened.missing_secrets_of("pve02")) == {
+    assert set(opened.missing_secrets_of("pve02")) >= {
         *("config.db", "etc/corosync/authkey", "etc/pve/priv/storage/pbs.enc", HOST_KEY),
         "etc/systemd/network/wg0.netdev",
     }
@@ -144,9 +144,9 @@ def test_backup_includes_the_job_files_of_pve_zsync_and_sanoid(tmp_path: Path) -
         (tmp_path / "pve01" / path).parent.mkdir()
         (tmp_path / "pve01" / path).write_text(path)
 
-    report = backup(fleet_of(tmp_path, "pve01"), to=str(tmp_path / "to"), with_secrets=False)
+    report = backup(fleet_of(tmp_path, "pve01"), to="", with_secrets=False)
 
-    files = open_backup(report.nodes[0].fetched, passphrase).hosts["pve01"].files
+    files = open_backup(f"{tmp_path}/pve01{report.nodes[0].path}", passphrase).hosts["pve01"].files
     assert tuple(files[path].data.decode() for path in jobs) == jobs
 
 
@@ -177,6 +177,8 @@ def test_backup_archive_is_refused_wherever_it_is_truncated(plain: BackupReport)
     [
         ("echo x >>peers/pve02/etc/fstab", "peers/pve02/etc/fstab does not match its checksum"),
         ("rm etc/pve/storage.cfg", "etc/pve/storage.cfg is missing"),
+        ("echo x >>etc/network/interfaces", "etc/network/interfaces does not match its checksum"),
+        ("rm etc/network/interfaces", "etc/network/interfaces is missing"),
         ("echo [] >manifest.json", "manifest.json is not valid"),
         ('sed -i \'s/"format": 1/"format": 2/\' manifest.json', "created by a newer pvefleet"),
     ],
@@ -200,6 +202,16 @@ def test_cluster_backup_made_by_an_earlier_pvefleet_release_can_be_opened(releas
 
     assert (opened.made_at, opened.database_version) == ("2026-11-21T03:21:04Z", 8)
     assert (opened.hosts["pve02"].has_host_settings, opened.hosts["pve02"].nics) == (False, None)
+
+
+def test_download_of_an_earlier_release_without_a_guest_configuration_is_damaged(tmp_path: Path) -> None:
+    (file,) = RELEASED.glob("0aa8ecf2/downloads/*/pve01.tar.gz")
+    subprocess.run(["tar", "-xzf", file, "--strip-components=1"], cwd=tmp_path, check=True)
+    assert "config.db" in open_backup(str(tmp_path), passphrase).missing_secrets
+    (tmp_path / "etc/pve/nodes/pve01/qemu-server/100.conf").unlink()
+
+    with pytest.raises(UsageError, match=r"100\.conf is missing"):
+        open_backup(str(tmp_path), passphrase)
 
 
 @pytest.mark.slow

@@ -18,6 +18,7 @@ from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.paths import project_root
+from pvefleet.recovery.backup.archive import GZIP_MAGIC
 from pvefleet.recovery.backup.command import backup
 from tests.support.node_files import SECRET, populate_node_root
 from tests.support.scenarios.backup_command import DirectoryNode
@@ -79,11 +80,11 @@ def test_backup_download_to_a_full_disk_leaves_no_partial_archive(fleet: Fleet, 
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
 
     class Fetched(DirectoryNode):
-        """A node that limits the file size of this process after it has run tar, to simulate a full local disk."""
+        """A node that limits the file size of this process after the download, to simulate a full local disk."""
 
         def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
             result = super().run(argv, timeout=timeout, stdin=stdin)
-            if argv[0] == "tar":
+            if result.stdout.startswith(GZIP_MAGIC):
                 resource.setrlimit(resource.RLIMIT_FSIZE, (100, before[1]))
             return result
 
