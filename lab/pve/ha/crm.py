@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from . import crm_commands
-from .node_states import FENCE, MAINTENANCE, ONLINE, UNKNOWN, NodeStates
+from . import crm_commands, crm_orders
+from .node_states import FENCE, UNKNOWN, NodeStates
 from .placement import Affinities, PlacementRequest, best_node
 from .timing import Timing
 
@@ -108,7 +108,7 @@ class Manager:
         }
         was_disarmed = bool(self.disarm)
         for line in inputs.orders:
-            _apply_command(self, line)
+            self._handle_order(line)
         if not (self.disarm and self.disarm["mode"] == "ignore"):
             # The real CRM drops ignored resources before it reads its commands, so not in the round that arms it.
             self._sync_services_with_configuration(drop_ignored=not was_disarmed)
@@ -134,7 +134,7 @@ class Manager:
                 self.log(f"removing stale service '{sid}' (no config)")
                 del self.services[sid]
 
-    def follow_moved_guests(self) -> None:
+    def _follow_moved_guests(self) -> None:
         """Take each resource's node from the location of its guest's configuration."""
         for sid, service in sorted(self.services.items()):
             owner = self._inputs.resources.get(sid, {}).get("node")
@@ -206,16 +206,34 @@ class Manager:
         shown = ", ".join(f"{key} = {fields[key]}" for key in ("node", "target") if fields.get(key))
         self.log(f"service '{sid}': state changed from '{old['state']}' to '{state}'{f'  ({shown})' if shown else ''}")
 
-    def order(self, sid: str, command: list[Any]) -> None:
-        """Record an operator's command for a resource."""
-        if command[0] == crm_commands.STOP and not self.disarm:
-            self._world.set_requested(sid, "stopped")
-        self.services[sid]["cmd"] = command
+    def _handle_order(self, line: str) -> None:
+        order = crm_orders.parse(line, can_disarm=self.can_disarm)
+        if order is None:
+            self.warn(f"unable to parse crm command: {line}")
+            return
+        answer = crm_orders.answer(order, self.status, self._inputs.affinities)
+        self._world.log(answer.message, warning=answer.is_warning)
+        if answer.is_accepted:
+            self._record_order(order)
 
-    def negative_peers_on(self, sid: str, node: str) -> list[str]:
-        """Return the resources on *node* that have a negative affinity with *sid*."""
-        rivals = self._inputs.affinities.negative_peers(sid)
-        return [other for other in sorted(rivals) if self.services.get(other, {}).get("node") == node]
+    def _record_order(self, order: crm_orders.Order) -> None:
+        """Put an accepted command into the status, from which the state handlers and the LRMs take it."""
+        match order.verb:
+            case crm_commands.MIGRATE | crm_commands.RELOCATE:
+                self.services[order.sid]["cmd"] = [order.verb, order.node]
+            case crm_commands.STOP:
+                if not self.disarm:
+                    self._world.set_requested(order.sid, "stopped")
+                self.services[order.sid]["cmd"] = [order.verb, int(order.value)]
+            case crm_commands.ENABLE:
+                self.status.setdefault("node_request", {})[order.node] = {"maintenance": 1}
+            case crm_commands.DISABLE:
+                self.status.get("node_request", {}).pop(order.node, None)
+            case crm_commands.DISARM:
+                self.status["disarm"] = {"mode": order.value, "state": "disarming"}
+            case crm_commands.ARM:
+                if self.status.pop("disarm")["mode"] == "ignore":
+                    self._follow_moved_guests()
 
     def _requested(self, sid: str) -> str:
         return self._inputs.resources.get(sid, {}).get("state", "started")
@@ -395,92 +413,3 @@ def _move_verb(sid: str, verb: str) -> str:
 def new_uid() -> str:
     """Return a random UID that identifies a command to an LRM."""
     return base64.b64encode(secrets.token_bytes(16)).decode().rstrip("=")
-
-
-def _apply_command(manager: Manager, line: str) -> None:
-    """Apply one queued command, or log why it is rejected. The client that queued it has already exited with 0."""
-    tokens = line.split()
-    match tokens:
-        case [("migrate" | "relocate") as verb, sid, node]:
-            _apply_move(manager, line, verb, sid, node)
-        case ["stop", sid, seconds] if seconds.isdigit():
-            _apply_stop(manager, line, sid, int(seconds))
-        case ["enable-node-maintenance", node]:
-            _apply_enable(manager, line, node)
-        case ["disable-node-maintenance", node]:
-            _apply_disable(manager, line, node)
-        case ["disarm-ha", ("freeze" | "ignore") as mode] if manager.can_disarm:
-            _apply_disarm(manager, line, mode)
-        case ["arm-ha"] if manager.can_disarm:
-            _apply_arm(manager, line)
-        case _:
-            manager.warn(f"unable to parse crm command: {line}")
-
-
-def _apply_move(manager: Manager, line: str, verb: str, sid: str, node: str) -> None:
-    service = manager.services.get(sid)
-    if service is None:
-        manager.warn(f"crm command error - no such service: {line}")
-    elif manager.nodes.states.get(node) != ONLINE:
-        manager.warn(f"crm command error - node not online: {line}")
-    elif service["node"] == node:
-        manager.log(f"ignore crm command - service already on target node: {line}")
-    elif conflicting := manager.negative_peers_on(sid, node):
-        conflict = f"service '{conflicting[0]}' on node '{node}' in negative affinity with service '{sid}'"
-        manager.warn(f"crm command '{line}' error - {conflict}")
-    else:
-        manager.log(f"got crm command: {line}")
-        manager.order(sid, [verb, node])
-
-
-def _apply_stop(manager: Manager, line: str, sid: str, seconds: int) -> None:
-    if sid not in manager.services:
-        manager.warn(f"crm command error - no such service: {line}")
-        return
-    manager.log(f"got crm command: {line}")
-    manager.order(sid, [crm_commands.STOP, seconds])
-
-
-def _apply_enable(manager: Manager, line: str, node: str) -> None:
-    if manager.disarm:
-        manager.warn(f"ignoring maintenance command for node {node} - HA stack is disarmed")
-    elif manager.nodes.states.get(node) == MAINTENANCE:
-        manager.log(f"ignoring crm command - node {node} is already in maintenance state")
-    elif manager.nodes.states.get(node) != ONLINE:
-        manager.warn(f"crm command error - node not online: {line}")
-    else:
-        manager.log(f"got crm command: {line}")
-        manager.status.setdefault("node_request", {}).setdefault(node, {})["maintenance"] = 1
-
-
-def _apply_disable(manager: Manager, line: str, node: str) -> None:
-    if manager.disarm:
-        manager.warn(f"ignoring maintenance command for node {node} - HA stack is disarmed")
-        return
-    state = manager.nodes.states.get(node, "unknown")
-    if state != MAINTENANCE:
-        manager.warn(f"clearing maintenance of node {node} requested, but it's in state {state}")
-    else:
-        manager.log(f"got crm command: {line}")
-    requests = manager.status.get("node_request", {})
-    requests.get(node, {}).pop("maintenance", None)
-    if not requests.get(node):
-        requests.pop(node, None)
-
-
-def _apply_disarm(manager: Manager, line: str, mode: str) -> None:
-    if manager.disarm:
-        manager.log(f"ignoring disarm-ha command - already in disarm state ({manager.disarm['state']})")
-        return
-    manager.log(f"got crm command: {line}")
-    manager.status["disarm"] = {"mode": mode, "state": "disarming"}
-
-
-def _apply_arm(manager: Manager, line: str) -> None:
-    if not manager.disarm:
-        manager.log("ignoring arm-ha command - HA stack is not disarmed")
-        return
-    manager.log(f"got crm command: {line}")
-    if manager.disarm["mode"] == "ignore":
-        manager.follow_moved_guests()
-    del manager.status["disarm"]

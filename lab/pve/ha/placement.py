@@ -122,22 +122,28 @@ class PlacementRequest:
 
 
 def best_node(request: PlacementRequest, affinities: Affinities) -> str | None:
-    """Return the node on which the resource should run, or None if no node is eligible."""
+    """Return the node on which the resource should run, or None if no node is eligible.
+
+    The nodes are sorted by merit, and the first one wins. A node that hosts a rival is out, but it still hides the
+    nodes with a lower priority.
+    """
     preference = affinities.preferences.get(request.sid, Preference({}, strict=False))
     ranks = {node: rank for node in request.online - request.excluded if (rank := preference.rank(node)) is not None}
-    forbidden_nodes = {node for sid in affinities.negative_peers(request.sid) for node in request.placed.get(sid, ())}
-    peer_counts = Counter(
+    with_rivals = {node for sid in affinities.negative_peers(request.sid) for node in request.placed.get(sid, ())}
+    peers = Counter(
         request.placed[sid][-1] for sid in affinities.positive_peers(request.sid) if request.placed.get(sid)
     )
-    current = request.current
-    if not request.failback and current in ranks and (peer_counts[current] or current not in forbidden_nodes):
-        return current
-    best = {node for node, rank in ranks.items() if rank == max(ranks.values())} - forbidden_nodes
-    peer_nodes = sorted(best & peer_counts.keys(), key=lambda node: (-peer_counts[node], node))
-    best = set(peer_nodes[:1]) or best
-    if request.home in best:
-        return request.home
-    if current in best:
-        return current
     load = Counter(node for places in request.placed.values() for node in places)
-    return min(best, key=lambda node: (load[node], node), default=None)
+
+    def merit(node: str) -> tuple[int, ...] | None:
+        """Return a key that is lower for a better node, or None if the node is out."""
+        if node == request.current and not request.failback and (peers[node] or node not in with_rivals):
+            return (0,)
+        if node in with_rivals or ranks[node] < max(ranks.values()):
+            return None
+        if peers[node]:
+            return 1, -peers[node]
+        return 2, node != request.home, node != request.current, load[node]
+
+    ranking = sorted((key, node) for node in ranks if (key := merit(node)) is not None)
+    return ranking[0][1] if ranking else None

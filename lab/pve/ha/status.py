@@ -11,6 +11,14 @@ from typing import Any
 from .timing import DRIFT_SECONDS
 
 _WATCHDOG_STATES = ("active", "maintenance")
+_SHOWN_STATES = {
+    ("stopped", "started"): "starting",
+    ("started", "stopped"): "stopping",
+    ("started", "disabled"): "stopping",
+    ("stopped", "disabled"): "disabled",
+    ("error", "disabled"): "clearing error flag",
+}
+"""The text for a resource whose state in the CRM (first) differs from its requested state (second)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,14 +125,10 @@ def _service_line(sid: str, service: Mapping[str, Any], inputs: Inputs) -> str:
         state = "deleting"
     elif sid.partition(":")[2] not in inputs.owners:
         state = "not found"
-    elif state == "started" and requested in ("stopped", "disabled"):
-        state = "stopping"
-    elif (state == "started" and not service.get("running")) or (state == "stopped" and requested == "started"):
+    elif (state, requested) in _SHOWN_STATES:
+        state = _SHOWN_STATES[state, requested]
+    elif state == "started" and not service.get("running"):
         state = "starting"
-    elif state == "stopped" and requested == "disabled":
-        state = "disabled"
-    elif state == "error" and requested == "disabled":
-        state = "clearing error flag"
     return f"service {sid} ({service['node']}, {state})"
 
 
