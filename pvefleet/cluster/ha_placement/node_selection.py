@@ -1,7 +1,7 @@
 """The CRM's selection of a node for a resource, based on the active rules, the other resources and the load.
 
-The result matches ``select_service_node`` in pve-ha-manager, including ties. The ``basic`` scheduler counts guests. The
-``static`` scheduler tries the guest on each node and compares the resulting loads (TOPSIS, with Proxmox VE's weights).
+The result is the node that pve-ha-manager chooses, also in a tie. The ``basic`` scheduler counts guests. The ``static``
+scheduler tries the guest on each node and compares the resulting loads (TOPSIS, with Proxmox VE's weights).
 """
 
 from __future__ import annotations
@@ -186,27 +186,38 @@ def select_node(request: PlacementRequest, constraints: PlacementConstraints, lo
 
 def candidate_nodes(request: PlacementRequest, constraints: PlacementConstraints, load: NodeLoads) -> frozenset[str]:
     """Return the nodes among which the load decides. A single node means that the rules decide."""
-    allowed, preferred = _allowed_and_preferred(request.sid, constraints, load)
-    apart = _nodes_of_rivals(request.sid, constraints, load)
-    mates = (load.nodes_of(sid) for sid in constraints.together_with.get(request.sid, ()) if sid != request.sid)
-    together = Counter(places[-1] for places in mates if places)
-    may_stay = request.node in allowed and (request.node in together or request.node not in apart)
-    if may_stay and not (request.recovering or request.failback):
+    mate_nodes = _nodes_of_mates(request.sid, constraints, load)
+    if _stays_without_failback(request, constraints, load, mate_nodes):
         return frozenset({request.node})
-    candidates = preferred - apart
-    if with_mates := together.keys() & candidates:
-        candidates = frozenset({min(with_mates, key=lambda node: (-together[node], node))})
-    if request.maintenance_node is not None and request.maintenance_node in candidates:
-        return frozenset({request.maintenance_node})
-    if not request.recovering and request.node in candidates:
-        return frozenset({request.node})
-    return candidates
+    eligible = balancing_nodes(request.sid, constraints, load)
+    favorites = [*mate_nodes, request.maintenance_node, None if request.recovering else request.node]
+    for node in favorites:
+        if node is not None and node in eligible:
+            return frozenset({node})
+    return eligible
+
+
+def _stays_without_failback(
+    request: PlacementRequest, constraints: PlacementConstraints, load: NodeLoads, mate_nodes: Sequence[str]
+) -> bool:
+    """Check that the resource ignores node priorities, and that nothing else drives it from its node."""
+    if request.failback or request.recovering or request.node not in load.online:
+        return False
+    if request.node not in constraints.nodes.get(request.sid, load.online):
+        return False
+    return request.node in mate_nodes or request.node not in _nodes_of_rivals(request.sid, constraints, load)
 
 
 def balancing_nodes(sid: str, constraints: PlacementConstraints, load: NodeLoads) -> frozenset[str]:
     """Return the nodes that the load balancer may choose for the resource, whatever its failback setting is."""
-    _, preferred = _allowed_and_preferred(sid, constraints, load)
-    return preferred - _nodes_of_rivals(sid, constraints, load)
+    return _top_priority_nodes(sid, constraints, load) - _nodes_of_rivals(sid, constraints, load)
+
+
+def _nodes_of_mates(sid: str, constraints: PlacementConstraints, load: NodeLoads) -> list[str]:
+    """Return the nodes that have or are receiving resources kept together with *sid*, those with the most first."""
+    places = (load.nodes_of(mate) for mate in constraints.together_with.get(sid, ()) if mate != sid)
+    mates = Counter(nodes[-1] for nodes in places if nodes)
+    return sorted(mates, key=lambda node: (-mates[node], node))
 
 
 def _nodes_of_rivals(sid: str, constraints: PlacementConstraints, load: NodeLoads) -> set[str]:
@@ -215,7 +226,7 @@ def _nodes_of_rivals(sid: str, constraints: PlacementConstraints, load: NodeLoad
 
 def why_no_node_is_eligible(sid: str, constraints: PlacementConstraints, load: NodeLoads) -> str:
     """Return a clause that explains why no node is eligible for the resource."""
-    _, preferred = _allowed_and_preferred(sid, constraints, load)
+    preferred = _top_priority_nodes(sid, constraints, load)
     if not load.online:
         return "no node is available"
     if not preferred:
@@ -225,13 +236,10 @@ def why_no_node_is_eligible(sid: str, constraints: PlacementConstraints, load: N
     return f"a resource affinity rule keeps {sid} apart from {', '.join(blockers)}"
 
 
-def _allowed_and_preferred(
-    sid: str, constraints: PlacementConstraints, load: NodeLoads
-) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the online nodes on which the resource may run, and those among them with the highest priority."""
-    priorities = constraints.nodes.get(sid)
-    if priorities is None:
-        return load.online, load.online
-    allowed = load.online.intersection(priorities)
-    highest = max((priorities[node] for node in allowed), default=0)
-    return allowed, frozenset(node for node in allowed if priorities[node] == highest)
+def _top_priority_nodes(sid: str, constraints: PlacementConstraints, load: NodeLoads) -> frozenset[str]:
+    """Return the online nodes with the highest priority among those on which the resource may run."""
+    if sid not in constraints.nodes:
+        return load.online
+    priorities = {node: priority for node, priority in constraints.nodes[sid].items() if node in load.online}
+    highest = max(priorities.values(), default=0)
+    return frozenset(node for node, priority in priorities.items() if priority == highest)

@@ -16,6 +16,7 @@ from pvefleet.core.formatting import count
 RuleKey = tuple[RuleKind, str]
 """The unique key of a rule or group. The name is not enough, because a group and a rule may share it."""
 _MAX_NAMES = 4
+_NODE_RULE_KINDS = (RuleKind.NODE_AFFINITY, RuleKind.GROUP)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,25 +69,16 @@ def find_rule_conflicts(
         nodes: the nodes of the cluster; None if they are unknown.
     """
     enabled = [rule for rule in constraints if not rule.disabled]
-    node_rules = [rule for rule in enabled if rule.kind in (RuleKind.NODE_AFFINITY, RuleKind.GROUP)]
-    resource_rules = [rule for rule in enabled if rule.kind is RuleKind.RESOURCE_AFFINITY]
-    negative_rules = [rule for rule in resource_rules if rule.positive is False]
-    joined = merge_positive_rules(enabled)
-    node_rules_by_sid: dict[str, list[Constraint]] = defaultdict(list)
-    for rule in node_rules:
-        for sid in set(rule.resources):
-            node_rules_by_sid[sid].append(rule)
-    reasons = (
-        *_multiple_node_rule_conflicts(node_rules_by_sid),
-        *_negative_node_rule_conflicts(node_rules, nodes),
-        *_size_conflicts(resource_rules, nodes),
-        *_together_and_apart_conflicts(negative_rules, joined),
-        *_priority_conflicts(resource_rules, node_rules_by_sid),
-        *_merged_rule_conflicts(joined, node_rules_by_sid),
-        *_too_few_nodes_conflicts(negative_rules, node_rules_by_sid, nodes),
-    )
+    index = _RuleIndex(enabled)
+    conflicts = [(rule, reason) for rule in enabled for reason in _defects(rule, nodes)]
+    conflicts += index.competing_node_rules()
+    for group in merge_positive_rules(enabled):
+        conflicts += _conflicts_of_group(group, index)
+    for rule in enabled:
+        if rule.kind is RuleKind.RESOURCE_AFFINITY:
+            conflicts += _conflicts_with_node_rules(rule, index, nodes)
     reasons_by_rule: dict[RuleKey, dict[str, None]] = defaultdict(dict)
-    for rule, reason in reasons:
+    for rule, reason in conflicts:
         reasons_by_rule[rule.key][reason] = None
     return {key: tuple(rule_reasons) for key, rule_reasons in reasons_by_rule.items()}
 
@@ -156,97 +148,93 @@ def _sets_by_guest(joined: Sequence[MergedRules]) -> Mapping[str, Sequence[int]]
     return indexes
 
 
-_Reasons = Iterator[tuple[Constraint, str]]
-_NodeRulesBySid = Mapping[str, Sequence[Constraint]]
-"""The node affinity rules and groups of each resource."""
+_Conflicts = Iterator[tuple[Constraint, str]]
+"""Dropped rules, each with one reason."""
 
 
-def _multiple_node_rule_conflicts(node_rules_by_sid: _NodeRulesBySid) -> _Reasons:
-    for sid, rules in node_rules_by_sid.items():
-        if len(rules) > 1:
+def _defects(rule: Constraint, nodes: Collection[str] | None) -> Iterator[str]:
+    """Yield the reasons to drop a rule that do not depend on any other rule."""
+    is_negative, members = rule.positive is False, len(set(rule.resources))
+    if rule.kind is RuleKind.RESOURCE_AFFINITY:
+        if members < 2:
+            yield "a resource affinity rule needs at least two resources"
+        elif is_negative and nodes is not None and members > len(nodes):
+            yield f"the rule keeps {members} resources apart, but the cluster has only {count(len(nodes), 'node')}"
+    elif is_negative and rule.kind in _NODE_RULE_KINDS:
+        if nodes is not None and len(rule.nodes) >= len(nodes):
+            yield "the rule excludes every node of the cluster"
+        if any(node.priority for node in rule.nodes):
+            yield "a negative node affinity rule cannot have node priorities"
+
+
+class _RuleIndex:
+    """The rules that bind each resource to nodes, and those that keep it apart from other resources."""
+
+    def __init__(self, rules: Iterable[Constraint]) -> None:
+        self.binding: dict[str, list[Constraint]] = defaultdict(list)
+        self._separating: dict[str, list[Constraint]] = defaultdict(list)
+        for rule in rules:
+            for sid in dict.fromkeys(rule.resources):
+                if rule.kind in _NODE_RULE_KINDS:
+                    self.binding[sid].append(rule)
+                elif rule.kind is RuleKind.RESOURCE_AFFINITY and rule.positive is False:
+                    self._separating[sid].append(rule)
+
+    def node_rules(self, resources: Iterable[str]) -> tuple[Constraint, ...]:
+        """Return the node affinity rules and groups that list any of *resources*."""
+        return tuple({rule.key: rule for sid in resources for rule in self.binding.get(sid, ())}.values())
+
+    def rules_that_split(self, resources: Iterable[str]) -> list[Constraint]:
+        """Return the rules that keep at least two of *resources* apart."""
+        mentions = [rule for sid in resources for rule in self._separating.get(sid, ())]
+        times = Counter(rule.key for rule in mentions)
+        return list({rule.key: rule for rule in mentions if times[rule.key] > 1}.values())
+
+    def competing_node_rules(self) -> _Conflicts:
+        """Yield the rules that bind a resource which another rule also binds."""
+        for sid, rules in self.binding.items():
+            if len(rules) < 2:
+                continue
             for rule in rules:
                 others = [other.name for other in rules[: _MAX_NAMES + 1] if other is not rule]
-                yield (
-                    rule,
-                    f"{sid} is also in another node affinity rule: {abbreviate_names(others, total=len(rules) - 1)}",
-                )
+                names = abbreviate_names(others, total=len(rules) - 1)
+                yield rule, f"{sid} is also in another node affinity rule: {names}"
 
 
-def _negative_node_rule_conflicts(node_rules: Iterable[Constraint], nodes: Collection[str] | None) -> _Reasons:
-    for rule in node_rules:
-        if rule.positive is False:
-            if nodes is not None and len(rule.nodes) >= len(nodes):
-                yield rule, "the rule excludes every node of the cluster"
-            if any(node.priority for node in rule.nodes):
-                yield rule, "a negative node affinity rule cannot have node priorities"
+def _conflicts_of_group(group: MergedRules, index: _RuleIndex) -> _Conflicts:
+    """Yield the rules that pull a group of resources apart, together with the rules that form the group."""
+    guests = sorted(group.guests)
+    for splitter in index.rules_that_split(guests):
+        yield splitter, f"the rule separates resources that are kept together by {_names(group.rules)}"
+        for rule in group.rules:
+            joined_by = rule.name
+            if len(set(rule.resources).intersection(splitter.resources)) < 2:
+                joined_by += f" and {_names([other for other in group.rules if other is not rule])}"
+            yield rule, f"rule {splitter.name} separates resources that are kept together by {joined_by}"
+    node_rules = index.node_rules(guests)
+    if len(node_rules) > 1:
+        reason = f"resources that are kept together are in different node affinity rules: {_names(node_rules)}"
+        yield from ((rule, reason) for rule in (*group.rules, *node_rules))
 
 
-def _size_conflicts(resource_rules: Iterable[Constraint], nodes: Collection[str] | None) -> _Reasons:
-    for rule in resource_rules:
-        members = len(set(rule.resources))
-        if members < 2:
-            yield rule, "a resource affinity rule needs at least two resources"
-        elif rule.positive is False and nodes is not None and members > len(nodes):
-            yield (
-                rule,
-                f"the rule keeps {members} resources apart, but the cluster has only {count(len(nodes), 'node')}",
-            )
-
-
-def _together_and_apart_conflicts(negative_rules: Iterable[Constraint], joined: Sequence[MergedRules]) -> _Reasons:
-    """Yield conflicts for resources that are kept apart but also, directly or indirectly, kept together."""
-    sets_of = _sets_by_guest(joined)
-    for other in negative_rules:
-        shared = Counter(index for sid in set(other.resources) for index in sets_of.get(sid, ()))
-        for rules in (joined[index].rules for index, common in shared.items() if common > 1):
-            yield other, f"the rule separates resources that are kept together by {_names(rules)}"
-            for rule in rules:
-                together = rule.name
-                if len(set(rule.resources).intersection(other.resources)) < 2:
-                    together += f" and {_names([merged_rule for merged_rule in rules if merged_rule is not rule])}"
-                yield rule, f"rule {other.name} separates resources that are kept together by {together}"
-
-
-def _priority_conflicts(resource_rules: Iterable[Constraint], node_rules_by_sid: _NodeRulesBySid) -> _Reasons:
-    for rule in resource_rules:
-        paired = _node_rules_of(rule.resources, node_rules_by_sid)
-        if any(len({node.priority for node in other.nodes}) > 1 for other in paired):
-            yield rule, "one of the rule's resources is also in a node affinity rule with different node priorities"
-            for other in paired:
-                yield (
-                    other,
-                    f"a resource is also in resource affinity rule {rule.name}, so node priorities must be equal",
-                )
-
-
-def _merged_rule_conflicts(joined: Iterable[MergedRules], node_rules_by_sid: _NodeRulesBySid) -> _Reasons:
-    """Yield conflicts for resources that are kept together, even indirectly, but have different node affinity rules."""
-    for group in joined:
-        paired = _node_rules_of(sorted(group.guests), node_rules_by_sid)
-        if len(paired) > 1:
-            reason = f"resources that are kept together are in different node affinity rules: {_names(paired)}"
-            yield from ((rule, reason) for rule in (*group.rules, *paired))
-
-
-def _too_few_nodes_conflicts(
-    negative_rules: Iterable[Constraint], node_rules_by_sid: _NodeRulesBySid, nodes: Collection[str] | None
-) -> _Reasons:
-    for rule in negative_rules:
-        paired = _node_rules_of(rule.resources, node_rules_by_sid)
-        if nodes is None and any(other.positive is False for other in paired):
-            continue
-        located = {sid for sid in rule.resources if sid in node_rules_by_sid}
-        allowed = {node for other in paired for node in other.target_nodes(nodes or ())}
-        if len(allowed) < len(located):
-            reason = (
-                f"rule {rule.name} keeps {len(located)} resources apart, but their node affinity rules allow only "
-                f"{count(len(allowed), 'node')}"
-            )
-            yield from ((affected, reason) for affected in (rule, *paired))
-
-
-def _node_rules_of(resources: Iterable[str], node_rules_by_sid: _NodeRulesBySid) -> tuple[Constraint, ...]:
-    return tuple({rule.key: rule for sid in resources for rule in node_rules_by_sid.get(sid, ())}.values())
+def _conflicts_with_node_rules(rule: Constraint, index: _RuleIndex, nodes: Collection[str] | None) -> _Conflicts:
+    """Yield a resource affinity rule and the node rules of its resources, if those prefer a node or offer too few."""
+    node_rules = index.node_rules(rule.resources)
+    if any(len({node.priority for node in node_rule.nodes}) > 1 for node_rule in node_rules):
+        yield rule, "one of the rule's resources is also in a node affinity rule with different node priorities"
+        reason = f"a resource is also in resource affinity rule {rule.name}, so node priorities must be equal"
+        yield from ((node_rule, reason) for node_rule in node_rules)
+    is_offer_unknown = nodes is None and any(node_rule.positive is False for node_rule in node_rules)
+    if rule.positive is not False or is_offer_unknown:
+        return
+    needed = len({sid for sid in rule.resources if sid in index.binding})
+    offered = len({node for node_rule in node_rules for node in node_rule.target_nodes(nodes or ())})
+    if needed > offered:
+        reason = (
+            f"rule {rule.name} keeps {needed} resources apart, but their node affinity rules allow only "
+            f"{count(offered, 'node')}"
+        )
+        yield from ((dropped, reason) for dropped in (rule, *node_rules))
 
 
 def _names(rules: Iterable[Constraint]) -> str:
