@@ -13,6 +13,8 @@ from datetime import UTC, datetime, timedelta, tzinfo
 _MAX_ITERATIONS = 1000
 """The Proxmox VE scheduler gives up after this many iterations, and the event then never occurs."""
 _LAST_YEAR = 9000
+_DATE_PLACES = 3
+"""Year, month and day."""
 MAX_TIMESTAMP = 50_000_000_000
 """The largest supported timestamp, about 1600 years from the epoch. Larger values come from a corrupt file."""
 
@@ -103,8 +105,7 @@ class Schedule:
 
         Both times are Unix timestamps. An event in UTC ignores *zone*.
 
-        The algorithm matches the scheduler's. Starting one second after *last*, it advances each time unit that does
-        not match to its next allowed value and resets the smaller units. A time that a clock change skips is therefore
+        The search starts one second after *last* and only moves forward. A time that a clock change skips is therefore
         not made up for, and a repeated time occurs once. An open-ended repetition (``*/45``) overflows into the middle
         of the next larger unit, which skips the matches before that point.
         """
@@ -132,58 +133,41 @@ class Schedule:
             last = following
 
     def _jump(self, at: datetime) -> datetime | None:
-        """Return the next wall-clock time to try, or None if *at* matches."""
-        day = at.replace(hour=0, minute=0, second=0)
-        if not self.year.matches(at.year):
-            year = self.year.after(at.year)
-            if year is None:
-                raise _NoMore
-            return _first_of_month(year, 1)
-        if not self.month.matches(at.month):
-            month = self.month.after(at.month)
-            return _first_of_month(at.year, 13 if month is None else month)
-        if not self.day.matches(at.day):
-            following = self.day.after(at.day)
-            return (
-                _first_of_month(at.year, at.month + 1)
-                if following is None
-                else day + timedelta(days=following - at.day)
-            )
-        today = at.weekday()
-        if self.weekdays and today not in self.weekdays:
-            return day + timedelta(
-                days=min((weekday for weekday in self.weekdays if weekday > today), default=_MONDAY) - today
-            )
-        return self._jump_in_day(at, day)
+        """Return the next wall-clock time to try, or None if *at* matches.
 
-    def _jump_in_day(self, at: datetime, day: datetime) -> datetime | None:
-        if not self.hour.matches(at.hour):
-            hour = self.hour.after(at.hour)
-            return day + timedelta(hours=24 if hour is None else hour)
-        hour_start = day + timedelta(hours=at.hour)
-        if not self.minute.matches(at.minute):
-            minute = self.minute.after(at.minute)
-            return hour_start + timedelta(minutes=60 if minute is None else minute)
-        if not self.second.matches(at.second):
-            second = self.second.after(at.second)
-            return hour_start + timedelta(minutes=at.minute, seconds=60 if second is None else second)
-        return None
-
-
-_MONDAY = 7
-"""The weekday number of next Monday, counted from this week's Monday."""
+        The time is treated like an odometer: its first wrong place turns forward, and the later places start over.
+        """
+        fields = (self.year, self.month, self.day, self.hour, self.minute, self.second)
+        reading = (at.year, at.month, at.day, at.hour, at.minute, at.second)
+        wrong = [place for place, field in enumerate(fields) if not field.matches(reading[place])]
+        is_right_date = not wrong or wrong[0] >= _DATE_PLACES
+        if is_right_date and self.weekdays and at.weekday() not in self.weekdays:
+            # Without an allowed day in the rest of the week, the search continues on Monday.
+            weekday = min(day for day in (*self.weekdays, 7) if day > at.weekday())
+            return _start_of((at.year, at.month, at.day + weekday - at.weekday()))
+        if not wrong:
+            return None
+        place = wrong[0]
+        value = fields[place].after(reading[place])
+        if value is not None:
+            return _start_of((*reading[:place], value))
+        if place == 0:
+            raise _NoMore
+        return _start_of((*reading[: place - 1], reading[place - 1] + 1))
 
 
 class _NoMore(Exception):
     """The schedule matches no later year."""
 
 
-def _first_of_month(year: int, month: int) -> datetime:
-    """Return the first day of a month. Months above 12 carry over into the next year."""
+def _start_of(period: tuple[int, ...]) -> datetime:
+    """Return the start of a period such as (year, month). A value beyond its unit carries over into the larger unit."""
+    year, month, day, hour, minute, second = (*period, *(1, 1, 1, 0, 0, 0)[len(period) :])
     year += (month - 1) // 12
     if year > _LAST_YEAR:
         raise _NoMore
-    return datetime(year, (month - 1) % 12 + 1, 1)
+    first_day = datetime(year, (month - 1) % 12 + 1, 1)
+    return first_day + timedelta(days=day - 1, hours=hour, minutes=minute, seconds=second)
 
 
 class _Clock:

@@ -15,14 +15,11 @@ every hour, and omitted seconds mean 0.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import lru_cache
-from typing import TypeVar
 
 from pvefleet.replication.schedule import CalendarPart, Field, Schedule
-
-T = TypeVar("T")
 
 WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _WEEKDAY_NUMBERS = {day[:3]: number for number, day in enumerate(WEEKDAYS)} | {
@@ -54,168 +51,136 @@ class ScheduleError(ValueError):
 
 _ZERO = Field("", (CalendarPart(0, 0, 0),))
 _ALL_WEEKDAYS = frozenset(range(7))
+_UNITS = {
+    "year": range(2200),
+    "month": range(1, 13),
+    "day": range(1, 32),
+    "hour": range(24),
+    "minute": range(60),
+    "second": range(60),
+}
+"""``*/N`` counts from the start of the range. Only the end of the range limits the numbers in the text."""
+_DATES = (("year", "month", "day"), ("month", "day"))
+_TIMES_WITH_HOUR = (("hour", "minute", "second"), ("hour", "minute"))
+_TIMES_WITHOUT_HOUR = (("minute", "second"), ("minute",))
+_WEEKDAY_LIST = re.compile(r"[A-Za-z]+(?:(?:\.\.|,)[A-Za-z]*)*")
+_ELEMENT = re.compile(r"(?P<start>[0-9]+)(?:\.\.(?P<end>[0-9]+))?(?:/(?P<step>[0-9]*))?")
+_ANY = re.compile(r"\*(?:/(?P<step>[0-9]*))?")
+_BLANKS = " \t"
+_MAX_DIGITS = 128
+"""A schedule has at most 128 characters. Python refuses to convert thousands of digits."""
 
 
 @lru_cache(maxsize=4096)
 def parse(text: str) -> Schedule:
     """Parse the calendar event *text*. Raise :class:`ScheduleError` if it is invalid."""
-    return _Parser(text).schedule()
+    text = text.strip()
+    if not text:
+        raise ScheduleError("", "the calendar event is empty")
+    utc = text.endswith("UTC")
+    body = text.removesuffix("UTC").rstrip(" ")
+    if body in KEYWORDS:
+        return replace(parse(KEYWORDS[body]), text=text, utc=utc, keyword=body)
+    weekdays, rest = _split_weekdays(body)
+    date, rest = _split_fields(rest, "-", _DATES)
+    if date:
+        rest = rest.lstrip(_BLANKS)
+    time, rest = _split_fields(rest, ":", _TIMES_WITH_HOUR if _starts_with_hour(rest) else _TIMES_WITHOUT_HOUR)
+    if not (weekdays or date or time):
+        raise ScheduleError(rest, "expected a weekday, a date or a time")
+    if rest:
+        raise ScheduleError(rest, "unexpected text")
+    return Schedule(
+        text=text,
+        utc=utc,
+        keyword="",
+        weekdays=frozenset() if weekdays == _ALL_WEEKDAYS else weekdays,
+        year=date.get("year", Field()),
+        month=date.get("month", Field()),
+        day=date.get("day", Field()),
+        hour=time.get("hour", Field() if time else _ZERO),
+        minute=time.get("minute", _ZERO),
+        second=time.get("second", _ZERO),
+        has_date=bool(date),
+        has_time=bool(time),
+        misread_hour=time["minute"].text if time.keys() == {"minute", "second"} else "",
+    )
 
 
-_NUMBER = re.compile(r"0*([0-9]{1,9})(?![0-9])")
-_LETTERS = re.compile(r"[A-Za-z]+")
+def _split_weekdays(text: str) -> tuple[frozenset[int], str]:
+    """Return the weekdays at the start of *text*, and the text after them."""
+    listed = _WEEKDAY_LIST.match(text)
+    if listed is None:
+        return frozenset(), text
+    days: set[int] = set()
+    position = 0
+    for span in listed[0].split(","):
+        ends: list[int] = []
+        for name in span.split(".."):
+            if len(ends) == 2:
+                raise ScheduleError(text[position - len("..") :], "unexpected text")
+            if name.lower() not in _WEEKDAY_NUMBERS:
+                raise ScheduleError(name or text[position:], "expected a weekday or a keyword")
+            ends.append(_WEEKDAY_NUMBERS[name.lower()])
+            position += len(f"{name}..")
+        position += len(",") - len("..")
+        days.update((ends[0] + offset) % 7 for offset in range((ends[-1] - ends[0]) % 7 + 1))
+    return frozenset(days), text[listed.end() :].lstrip(_BLANKS)
 
 
-class _NoMatch(Exception):
-    """The text at the current position does not match the expected syntax."""
+def _starts_with_hour(text: str) -> bool:
+    first, colon, _ = text.partition(":")
+    field = _leading_field(first, _UNITS["hour"])
+    return bool(colon) and field is not None and field.text == first
 
 
-class _Parser:
-    def __init__(self, text: str) -> None:
-        self._text = text.strip()
-        self._rest = self._text
-        self._at = 0
+def _split_fields(text: str, separator: str, layouts: Sequence[Sequence[str]]) -> tuple[dict[str, Field], str]:
+    """Return the fields of the first layout with which *text* starts, by unit, and the text after them."""
+    for layout in layouts:
+        pieces = zip(layout, text.split(separator), strict=False)
+        fields = {unit: field for unit, piece in pieces if (field := _leading_field(piece, _UNITS[unit]))}
+        written = separator.join(field.text for field in fields.values())
+        if len(fields) == len(layout) and text.startswith(written):
+            return fields, text.removeprefix(written)
+    return {}, text
 
-    def schedule(self) -> Schedule:
-        if not self._text:
-            raise ScheduleError("", "the calendar event is empty")
-        utc = self._text.endswith("UTC")
-        if utc:
-            self._rest = self._text[:-3].rstrip(" ")
-        if self._rest in KEYWORDS:
-            expanded = parse(KEYWORDS[self._rest] + (" UTC" if utc else ""))
-            return replace(expanded, text=self._text, keyword=self._rest)
-        weekdays = self._weekdays()
-        date = self._date()
-        time, misread = self._time()
-        if not (weekdays or date or time):
-            raise ScheduleError(self._rest[self._at :], "expected a weekday, a date or a time")
-        if self._at < len(self._rest):
-            raise ScheduleError(self._rest[self._at :], "unexpected text")
-        year, month, day = date or (Field(), Field(), Field())
-        hour, minute, second = time or (_ZERO, _ZERO, _ZERO)
-        return Schedule(
-            text=self._text,
-            utc=utc,
-            keyword="",
-            weekdays=frozenset() if weekdays == _ALL_WEEKDAYS else weekdays,
-            year=year,
-            month=month,
-            day=day,
-            hour=hour,
-            minute=minute,
-            second=second,
-            has_date=date is not None,
-            has_time=time is not None,
-            misread_hour=misread,
-        )
 
-    def _weekdays(self) -> frozenset[int]:
-        days: set[int] = set()
-        more = _LETTERS.match(self._rest) is not None
-        while more:
-            first = last = self._weekday()
-            if self._take(".."):
-                last = self._weekday()
-            days.update((first + n) % 7 for n in range((last - first) % 7 + 1))
-            more = self._take(",")
-        if days:
-            self._skip_whitespace()
-        return frozenset(days)
-
-    def _weekday(self) -> int:
-        word = _LETTERS.match(self._rest, self._at)
-        if word is None or word[0].lower() not in _WEEKDAY_NUMBERS:
-            unknown = word[0] if word else self._rest[self._at :]
-            raise ScheduleError(unknown, "expected a weekday or a keyword")
-        self._at = word.end()
-        return _WEEKDAY_NUMBERS[word[0].lower()]
-
-    def _date(self) -> tuple[Field, Field, Field] | None:
-        date = self._attempt(lambda: (self._before("-", 0, 2200), *self._month_and_day()))
-        date = date or self._attempt(lambda: (Field(), *self._month_and_day()))
-        if date:
-            self._skip_whitespace()
-        return date
-
-    def _month_and_day(self) -> tuple[Field, Field]:
-        return self._before("-", 1, 13), self._list(1, 32)
-
-    def _time(self) -> tuple[tuple[Field, Field, Field] | None, str]:
-        """Parse hour, minute and second. Also return the text before the first colon if it was parsed as minutes."""
-        start = self._at
-        hour = self._attempt(lambda: self._before(":", 0, 24))
-        minute = self._attempt(lambda: self._list(0, 60))
-        if minute is None:
-            self._at = start
-            return None, ""
-        second = self._attempt(lambda: self._after(":", lambda: self._list(0, 60)))
-        misread = minute.text if second and not hour else ""
-        return (hour or Field(), minute, second or _ZERO), misread
-
-    def _list(self, minimum: int, limit: int) -> Field:
-        """Parse a list of values below *limit*. *minimum* is the value at which ``*/N`` starts."""
-        start = self._at
-        parts: list[CalendarPart] = []
-        if self._take("*"):
-            mark = self._at
-            if self._take("/"):
-                step = self._value(limit)
-                if step > 0:
-                    parts.append(CalendarPart(minimum, None, step))
-                else:
-                    self._at = mark
-        else:
-            part: CalendarPart | None = self._part(limit)
-            while part:
-                parts.append(part)
-                part = self._attempt(lambda: self._after(",", lambda: self._part(limit)))
-        return Field(self._rest[start : self._at], tuple(parts))
-
-    def _part(self, limit: int) -> CalendarPart:
-        start = self._value(limit)
-        end = self._attempt(lambda: self._after("..", lambda: self._value(limit)))
-        if end is not None and start > end:
-            raise _NoMatch
-        if self._take("/"):
-            return CalendarPart(start, end, self._value(limit))
-        return CalendarPart(start, start, 0) if end is None else CalendarPart(start, end, 1)
-
-    def _value(self, limit: int) -> int:
-        number = _NUMBER.match(self._rest, self._at)
-        if number is None or int(number[1]) >= limit:
-            raise _NoMatch
-        self._at = number.end()
-        return int(number[1])
-
-    def _take(self, token: str) -> bool:
-        if self._rest.startswith(token, self._at):
-            self._at += len(token)
-            return True
-        return False
-
-    def _before(self, token: str, minimum: int, limit: int) -> Field:
-        """Parse a value list that is followed by *token*."""
-        values = self._list(minimum, limit)
-        if not self._take(token):
-            raise _NoMatch
-        return values
-
-    def _after(self, token: str, read: Callable[[], T]) -> T:
-        """Consume *token*, then parse the following text with *read*."""
-        if not self._take(token):
-            raise _NoMatch
-        return read()
-
-    def _attempt(self, read: Callable[[], T]) -> T | None:
-        """Return the result of *read*. If it does not match, restore the position and return None."""
-        start = self._at
-        try:
-            return read()
-        except _NoMatch:
-            self._at = start
+def _leading_field(text: str, unit: range) -> Field | None:
+    """Return the longest valid value list at the start of *text*, or None if there is none."""
+    if wildcard := _ANY.match(text):
+        if wildcard["step"] is not None and not _fits(wildcard["step"], unit):
             return None
+        step = int(wildcard["step"] or 0)
+        return Field(wildcard[0], (CalendarPart(unit.start, None, step),)) if step else Field("*")
+    written, parts = [], []
+    for element in text.split(","):
+        leading = _leading_part(element, unit)
+        if leading is None:
+            break
+        written.append(leading[0])
+        parts.append(leading[1])
+        if leading[0] != element:
+            break
+    return Field(",".join(written), tuple(parts)) if parts else None
 
-    def _skip_whitespace(self) -> None:
-        while self._rest[self._at : self._at + 1] in (" ", "\t"):
-            self._at += 1
+
+def _leading_part(text: str, unit: range) -> tuple[str, CalendarPart] | None:
+    """Return the text and the meaning of the list element at the start of *text*, or None if it is invalid."""
+    element = _ELEMENT.match(text)
+    if element is None or not _fits(element["start"], unit):
+        return None
+    if element["end"] and not _fits(element["end"], unit):
+        # Proxmox VE keeps the start of such a range, and rejects the text from the dots onwards.
+        return _leading_part(element["start"], unit)
+    start, end = int(element["start"]), int(element["end"] or element["start"])
+    if end < start:
+        return None
+    if element["step"] is None:
+        return element[0], CalendarPart(start, end, 1 if element["end"] else 0)
+    if not _fits(element["step"], unit):
+        return None
+    return element[0], CalendarPart(start, end if element["end"] else None, int(element["step"]))
+
+
+def _fits(digits: str, unit: range) -> bool:
+    return 0 < len(digits) <= _MAX_DIGITS and int(digits) < unit.stop
