@@ -16,6 +16,7 @@ from pvefleet.engine.journal import OBJECTS, Entry, Header
 from pvefleet.engine.object_states import (
     Observation,
     RecordedObject,
+    changed_parts,
     lock_of,
     owner_of,
     recorded_objects,
@@ -109,7 +110,7 @@ class ManualChanges:
             return f"it could not be checked whether {target.label} has changed"
         if now is None or before.state.content is None or now.content is None:
             return ""
-        parts = [name for name, digest in now.content.items() if before.state.content.get(name) != digest]
+        parts = changed_parts(before.state.content, now.content)
         return f"{target.label} has changed since the plan: {listed(parts)}" if parts else ""
 
     @property

@@ -22,9 +22,13 @@ from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
+from pvefleet.node_runtime.allow_list.guests import check_guest_line
+from pvefleet.node_runtime.allow_list.lines import WITHHELD, placeholder, without_digits
 
 _CHANGED_BY_RUNS = ("lock", "parent", "onboot", "unused", "meta")
 """The guest options that a run's own earlier steps and failed attempts change."""
+_SEPARATOR = "/"
+"""Follows the digest of what may be shown of a value. A digest of the withheld rest comes next, but only in memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,8 +55,14 @@ class Observation:
 
     @property
     def text(self) -> str:
-        """The JSON text that the journal stores."""
-        return json.dumps(encode(self), separators=(",", ":"))
+        """The JSON text that the journal stores. It has no digest of a withheld text, which could be guessed."""
+        objects = {
+            key: replace(
+                state, content=state.content and {name: _stored(digest) for name, digest in state.content.items()}
+            )
+            for key, state in self.objects.items()
+        }
+        return json.dumps(encode(replace(self, objects=objects)), separators=(",", ":"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +133,19 @@ def is_same(target: Target, before: ObjectState, now: ObjectState) -> bool:
     if target.job or target.snapshot:
         return before.identity == now.identity
     return is_same_guest(before.identity, now.identity)
+
+
+def changed_parts(before: Mapping[str, str], now: Mapping[str, str]) -> list[str]:
+    """Return the parts of the content *now* that are new or differ. A journal cannot show that a withheld text does."""
+    return [name for name, digest in now.items() if name not in before or _differs(before[name], digest)]
+
+
+def _differs(before: str, now: str) -> bool:
+    if _SEPARATOR not in before:
+        # Releases up to 0.6.0 stored a digest of the whole value, of which the nodes may now withhold a part.
+        public, _, private = now.partition(_SEPARATOR)
+        return before != public and not private
+    return before not in (now, _stored(now))
 
 
 def state_of(facts: ClusterFacts, step: Step, target: Target, *, content: bool = False) -> ObjectState | None:
@@ -218,7 +241,9 @@ def _owner_in(node: NodeFacts, vmid: int) -> str:
 
 
 def _guest_content(conf: GuestConf) -> Iterator[tuple[str, str]]:
-    yield from ((key, _digest(value)) for key, value in conf.options if not key.startswith(_CHANGED_BY_RUNS))
+    for key, value in conf.options:
+        if not key.startswith(_CHANGED_BY_RUNS):
+            yield key, _digest(check_guest_line(f"{key}: {value}").marked.removeprefix(f"{key}: "))
     yield from ((f"snapshot {snapshot.name}", str(snapshot.snaptime or 0)) for snapshot in conf.snapshots)
 
 
@@ -230,11 +255,19 @@ def _job_state(nodes: Iterable[NodeFacts], target: Target) -> ObjectState | None
             if job is None:
                 return ObjectState({})
             writes_to = job.source if job.source and job.target == _owner_in(node, job.guest) else job.target
-            settings = {"schedule": job.schedule, "rate": job.rate, "comment": job.comment}
+            settings = {"schedule": job.schedule, "rate": job.rate, "comment": job.comment and placeholder(job.comment)}
             return ObjectState({"target": writes_to}, {name: _digest(str(value)) for name, value in settings.items()})
     return None
 
 
 def _digest(value: str) -> str:
-    """Return a short digest, because a value may be long or secret."""
+    """Return a short digest of a value in which placeholders stand for the withheld texts."""
+    return _hash(without_digits(value)) + _SEPARATOR + (_hash(value) if WITHHELD.search(value) else "")
+
+
+def _stored(digest: str) -> str:
+    return "".join(digest.partition(_SEPARATOR)[:2])
+
+
+def _hash(value: str) -> str:
     return hashlib.sha256(value.encode(errors="replace")).hexdigest()[:8]
