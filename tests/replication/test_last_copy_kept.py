@@ -18,6 +18,7 @@ from pvefleet.core.errors import PvefleetError
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.steps import commands_of
 from pvefleet.failover.salvage import Salvage
 from pvefleet.guests.replicas.jobs import JobSettings
 from pvefleet.membership.remove import RemoveNode
@@ -198,7 +199,7 @@ def test_no_procedure_destroys_the_last_copy_of_a_guests_data(cluster: Cluster, 
 
     for lane in planned.lanes:
         for step in lane.steps:
-            for command in step.act:
+            for command in commands_of(step):
                 cluster.apply_command(command.argv, command.node)
 
     after = cluster.newest_complete_run()
