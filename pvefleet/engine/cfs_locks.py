@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from pvefleet.core.remote_files import run_script
+from pvefleet.engine.comment_commands import native_argv
 from pvefleet.engine.guard import SET_ENVIRONMENT
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.steps import ActionStep
@@ -104,7 +105,7 @@ class LockWaiter:
 
     def grant_retry(self, step: ActionStep, error: str) -> bool:
         """Return whether *step* may act again after *error*, because it has only failed to get its lock."""
-        is_one_write = len(step.act) == 1 and step.act[0].argv[0] in _ONE_WRITE_PROGRAMS
+        is_one_write = len(step.act) == 1 and native_argv(step.act[0])[0] in _ONE_WRITE_PROGRAMS
         is_hopeless = step.id in self._retried_steps or not self._unexpired_locks.isdisjoint(locks_taken_by(step))
         if _TIMEOUT_ERROR not in error or not is_one_write or is_hopeless:
             return False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
@@ -41,9 +42,9 @@ def ha_report(facts: ClusterFacts) -> HaReport:
         manager=manager_row(view),
         last_failover=last,
         failovers_seen=journal_nodes,
-        groups=group_rows(judged),
+        groups=tuple(replace(row, comment="") for row in group_rows(judged)),
         services=services,
-        rules=rule_rows(judged),
+        rules=tuple(replace(row, comment="") for row in rule_rows(judged)),
         nodes=node_rows(view),
     )
 

@@ -55,6 +55,11 @@ class _ManageGroup(Procedure[Premise]):
 
     group: str
 
+    @property
+    def typed_comment(self) -> str:
+        """The comment that the operator has asked for."""
+        return ""
+
     def new_settings(
         self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
@@ -127,7 +132,7 @@ class _ManageGroup(Procedure[Premise]):
     def _change(self, facts: ClusterFacts) -> tuple[HaModel, Premise]:
         ha = build_ha_model(facts)
         require_group_support(ha, self.group)
-        before = configured_groups(ha).get(self.group)
+        before = configured_groups(ha, self.typed_comment).get(self.group)
         resources = ha.resources.value
         members = frozenset(sid for sid, resource in resources.items() if resource.group == self.group)
         after, wanted = self.new_settings(facts, ha, before, members)
@@ -149,12 +154,21 @@ def _group_change(sid: str, before: HaSettings, group: str) -> ResourceChange:
 
 
 @dataclass(frozen=True, slots=True)
-class AddGroup(_ManageGroup):
+class _WriteGroup(_ManageGroup):
+    """The base class of procedures that create or change a group."""
+
+    request: RuleRequest = field(metadata=stored_as("wish"))
+
+    @property
+    def typed_comment(self) -> str:
+        return self.request.comment or ""
+
+
+@dataclass(frozen=True, slots=True)
+class AddGroup(_WriteGroup):
     """Create an HA group."""
 
     name: ClassVar[str] = "ha.add-group"
-
-    request: RuleRequest = field(metadata=stored_as("wish"))
 
     @property
     def summary(self) -> str:
@@ -172,12 +186,10 @@ class AddGroup(_ManageGroup):
 
 
 @dataclass(frozen=True, slots=True)
-class SetGroup(_ManageGroup):
+class SetGroup(_WriteGroup):
     """Change an HA group or its members. Settings that are not requested stay unchanged."""
 
     name: ClassVar[str] = "ha.set-group"
-
-    request: RuleRequest = field(metadata=stored_as("wish"))
 
     @property
     def summary(self) -> str:

@@ -76,6 +76,11 @@ class _ManageGuests(Procedure[Premise]):
     def summary(self) -> str:
         return self.title(f"guests {self.guests}")
 
+    @property
+    def typed_comment(self) -> str:
+        """The comment that the operator wants to give to existing resources."""
+        return ""
+
     def detailed_summary(self, premise: Premise) -> str:
         """Return the summary with the affected resources instead of the selector."""
         return self.title(", ".join(guest.shown for guest in premise.guests)) if premise.guests else self.summary
@@ -170,7 +175,8 @@ class _ManageGuests(Procedure[Premise]):
         changes = []
         for guest in self._selected_guests(facts):
             sid = sid_of(guest)
-            before = resource_steps.settings_of(ha.resources.value[sid]) if sid in ha.resources.value else None
+            resource = ha.resources.value.get(sid)
+            before = resource_steps.settings_of(resource, self.typed_comment) if resource else None
             after = self.new_settings(guest, before)
             if after and after.state == STARTED and not (before and before.state == STARTED):
                 require_not_held(facts, guest.vmid)
@@ -274,6 +280,10 @@ class SetGuests(_ManageGuests):
 
     state: str = ""
     options: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def typed_comment(self) -> str:
+        return dict(self.options).get("comment", "")
 
     def title(self, names: str) -> str:
         wanted = [f"state {self.state}"] if self.state else []

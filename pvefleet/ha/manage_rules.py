@@ -68,6 +68,11 @@ class _ManageRule(Procedure[Premise]):
 
     rule: str
 
+    @property
+    def typed_comment(self) -> str:
+        """The comment that the operator has asked for."""
+        return ""
+
     def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         """Return the rule's new settings, or None to remove it. Raise if the change is invalid."""
         raise NotImplementedError
@@ -125,7 +130,7 @@ class _ManageRule(Procedure[Premise]):
     def _change(self, facts: ClusterFacts) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
         ha = build_ha_model(facts)
         require_rule_support(ha, self.rule)
-        before = configured_rules(ha).get(self.rule)
+        before = configured_rules(ha, self.typed_comment).get(self.rule)
         return ha, before, self.new_settings(facts, ha, before)
 
 
@@ -166,6 +171,10 @@ class _WriteRule(_ManageRule):
     """The base class of procedures that create or change a rule."""
 
     request: RuleRequest = field(metadata=stored_as("wish"))
+
+    @property
+    def typed_comment(self) -> str:
+        return self.request.comment or ""
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Also yield a finding if the operator ranked the nodes but they must all get the same priority."""

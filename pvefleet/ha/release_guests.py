@@ -17,8 +17,10 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import MET, Verdict, blocked, unmet
 from pvefleet.core.advice import NextStep, native_step
+from pvefleet.core.comments import EXISTING, SAVED_COMMENTS, CommentAction, CommentOwner, withhold
 from pvefleet.engine import attempts
 from pvefleet.engine.commands import Command
+from pvefleet.engine.comment_commands import with_comments
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.engine.targets import resource_targets
@@ -66,7 +68,8 @@ def resources_in_error(facts: ClusterFacts, *, sids: Iterable[str]) -> tuple[Res
 
 
 def _options_set(resource: HaResource) -> tuple[tuple[str, str], ...]:
-    named = {name: getattr(resource, name) for name in ("group", "max_restart", "max_relocate", "failback", "comment")}
+    named = {name: getattr(resource, name) for name in ("group", "max_restart", "max_relocate", "failback")}
+    named["comment"] = withhold(resource.comment)
     given = {name: int(value) if isinstance(value, bool) else value for name, value in named.items()}
     return (*((name, str(value)) for name, value in given.items() if value not in (None, "")), *resource.extra)
 
@@ -151,9 +154,16 @@ def ignore_command(
         arguments += ["set" if errored is None or errored.managed else "remove", sid]
         notes.append(_command_note(sid, errored))
     seconds = 3 * _COMMAND_TIMEOUT + 2 * _TRIES + _COMMAND_TIMEOUT * len(sids)
-    return Command(
-        through, ("/bin/sh", "-c", _IGNORE, "pvefleet-ignore", key, *arguments), seconds, note="; ".join(notes)
-    )
+    argv = ("/bin/sh", "-c", _IGNORE, "pvefleet-ignore", key, *arguments)
+    command = Command(through, argv, seconds, note="; ".join(notes))
+    return _with_comments(command, CommentAction.SAVE, errored_resources, sids)
+
+
+def _with_comments(
+    command: Command, action: CommentAction, errored_resources: Iterable[ResourceInError], sids: Collection[str]
+) -> Command:
+    commented = (resource.sid for resource in errored_resources if ("comment", EXISTING) in resource.options)
+    return with_comments(command, action, CommentOwner.RESOURCE, [sid for sid in commented if sid in sids])
 
 
 def _command_note(sid: str, errored: ResourceInError | None) -> str:
@@ -179,7 +189,8 @@ def restore_commands(
         if sid in in_error:
             note = " ".join(argv)
             argv = ("/bin/sh", "-c", _RESTORE, "pvefleet-look-after", sid, state, *_option_arguments(in_error[sid]))
-        commands.append(Command(through, argv, 2 * _COMMAND_TIMEOUT, note=note))
+        command = Command(through, argv, 2 * _COMMAND_TIMEOUT, note=note)
+        commands.append(_with_comments(command, CommentAction.RESTORE, errored_resources, (sid,)))
     return tuple(commands)
 
 
@@ -206,6 +217,9 @@ def re_add_notes(states: Mapping[str, str], errored_resources: Sequence[Resource
             line = shlex.join(
                 ["ha-manager", "add", resource.sid, "--state", states[resource.sid], *_option_arguments(resource)]
             )
+            # The last file is that of the newest run.
+            saved = f"\"$(sed -n '$p' /etc/pve/{SAVED_COMMENTS}/*/{CommentOwner.RESOURCE}-{resource.sid})\""
+            line = line.replace(shlex.quote(f"--comment={EXISTING}"), "--comment=" + saved)
             text = f"{resource.sid} was in error state and was removed from HA. Add it again"
             yield native_step(text, line, node="")
 

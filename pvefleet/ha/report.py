@@ -105,7 +105,7 @@ class HaServiceRow:
         max_restart, max_relocate: how often a failed start is retried on the same node and on other nodes.
         failback: whether the resource migrates back to a node with a higher priority.
         moving_seconds: how long its migration has been running; None if no migration was found.
-        comment: the operator's comment.
+        comment: always empty. ``ha-manager config`` prints the operator's comment.
     """
 
     sid: str
@@ -174,7 +174,7 @@ class HaRuleRow:
         resources: the resources that the rule lists.
         verdict: the worst verdict among the rule's resources.
         reasons: the explanations of the verdict.
-        comment: the operator's comment.
+        comment: the operator's comment; empty in ``ha.status``.
     """
 
     name: str
@@ -201,7 +201,7 @@ class HaGroupRow:
         resources: the resources that are assigned to the group.
         verdict: the worst verdict among the group's resources.
         reasons: the explanations of the verdict.
-        comment: the operator's comment.
+        comment: the operator's comment; empty in ``ha.status``.
     """
 
     name: str

@@ -70,7 +70,7 @@ def _service_row(
         max_relocate=None if resource is None else _or_one(resource.max_relocate),
         failback=None if resource is None else resource.failback is not False,
         moving_seconds=moving.get((node or "", vmid or 0)),
-        comment=resource.comment if resource else "",
+        comment="",
     )
 
 

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Unpack
 
@@ -16,7 +16,9 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.runs.storage import prefer_writable
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
+from pvefleet.core.comments import EXISTING, CommentAction, CommentOwner, withhold
 from pvefleet.engine.commands import Command
+from pvefleet.engine.comment_commands import with_comment_change, with_comments
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.steps import ActionOptions, ActionStep, Diagnosis, Revert
 from pvefleet.engine.targets import Access, resource_targets
@@ -60,6 +62,11 @@ class HaSettings:
     state: str
     options: tuple[tuple[str, str], ...] = ()
 
+    @property
+    def comment(self) -> str:
+        """The comment that the operator has typed, or the placeholder for an existing comment; empty for none."""
+        return dict(self.options).get("comment", "")
+
 
 @dataclass(frozen=True, slots=True)
 class ResourceChange:
@@ -77,8 +84,9 @@ class ResourceChange:
     after: HaSettings | None
 
 
-def settings_of(resource: HaResource) -> HaSettings:
-    """Return the requested state and the non-default options of an HA resource."""
+def settings_of(resource: HaResource, wanted: str = "", replaced: str | None = None) -> HaSettings:
+    """Return the requested state and the non-default options of an HA resource. See :func:`withhold` for the rest."""
+    resource = replace(resource, comment=withhold(resource.comment, wanted, replaced))
     options = dict(resource.extra)
     for name in OPTIONS:
         value = getattr(resource, name)
@@ -89,10 +97,13 @@ def settings_of(resource: HaResource) -> HaSettings:
     return HaSettings(state, tuple(sorted(options.items())))
 
 
-def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None) -> Verdict:
-    """Check that the resource has the *wanted* settings or, if *wanted* is None, that it is not an HA resource."""
+def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None, replaced: str | None = None) -> Verdict:
+    """Check that the resource has the *wanted* settings or, if *wanted* is None, that it is not an HA resource.
+
+    *replaced* is the comment that the resource had before the change.
+    """
     resources = build_ha_model(facts).resources.value
-    current = settings_of(resources[sid]) if sid in resources else None
+    current = settings_of(resources[sid], wanted.comment if wanted else "", replaced) if sid in resources else None
     if current == wanted:
         return MET
     if current is None or wanted is None:
@@ -146,7 +157,13 @@ def revert_of(guests: Sequence[ResourceChange], *, through: str, id: str) -> Rev
 
 def settings_checks(guests: Sequence[ResourceChange]) -> tuple[Check, ...]:
     """Return the checks that resources.cfg has the new settings of *guests*."""
-    return tuple(partial(has_settings, sid=guest.sid, wanted=guest.after) for guest in guests)
+    return tuple(
+        partial(has_settings, sid=guest.sid, wanted=guest.after, replaced=_comment_of(guest.before)) for guest in guests
+    )
+
+
+def _comment_of(settings: HaSettings | None) -> str | None:
+    return settings.comment if settings else None
 
 
 def state_checks(guests: Sequence[ResourceChange]) -> tuple[Check, ...]:
@@ -213,12 +230,16 @@ def _update_of(guest: ResourceChange) -> ResourceUpdate:
     return ResourceUpdate(guest.sid, guest.after.state, options.get("failback") != "0", options.get("group", ""))
 
 
-def _commands(guests: Iterable[ResourceChange], through: str) -> Iterable[Command]:
+def _commands(guests: Sequence[ResourceChange], through: str) -> Iterable[Command]:
     removed = [guest.sid for guest in guests if guest.after is None]
     if removed:
         note = "; ".join(f"ha-manager remove {sid} --purge 0" for sid in removed)
         argv = ("/bin/sh", "-c", _REMOVE, "pvefleet-remove", *removed)
-        yield Command(through, argv, _COMMAND_TIMEOUT * len(removed), note=note)
+        commented = tuple(
+            guest.sid for guest in guests if guest.after is None and _comment_of(guest.before) == EXISTING
+        )
+        command = Command(through, argv, _COMMAND_TIMEOUT * len(removed), note=note)
+        yield with_comments(command, CommentAction.SAVE, CommentOwner.RESOURCE, commented)
     for guest in guests:
         if guest.after is None:
             continue
@@ -228,7 +249,10 @@ def _commands(guests: Iterable[ResourceChange], through: str) -> Iterable[Comman
         deleted = [name for name in before if name not in after]
         changed = [f"--{name}={value}" for name, value in after.items() if before.get(name) != value]
         argv = ("ha-manager", verb, guest.sid, "--state", guest.after.state, *changed)
-        yield Command(through, (*argv, "--delete", ",".join(deleted)) if deleted else argv, _COMMAND_TIMEOUT)
+        command = Command(through, (*argv, "--delete", ",".join(deleted)) if deleted else argv, _COMMAND_TIMEOUT)
+        yield with_comment_change(
+            command, CommentOwner.RESOURCE, guest.sid, _comment_of(guest.before), guest.after.comment
+        )
 
 
 def _describe_settings(settings: HaSettings) -> str:

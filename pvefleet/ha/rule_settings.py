@@ -11,6 +11,7 @@ from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES
 from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.comments import withhold
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -34,44 +35,49 @@ class RuleSettings:
     nodes: tuple[tuple[str, int], ...]
     options: tuple[tuple[str, str], ...] = ()
 
+    @property
+    def comment(self) -> str:
+        """The comment that the operator has typed, or the placeholder for an existing comment; empty for none."""
+        return dict(self.options).get("comment", "")
+
     def with_options(self, changes: Mapping[str, str]) -> RuleSettings:
         """Return a copy with these options changed. An empty value deletes an option."""
         merged = {name: value for name, value in {**dict(self.options), **changes}.items() if value}
         return replace(self, options=tuple(sorted(merged.items())))
 
 
-def configured_rules(view: HaModel) -> Mapping[str, RuleSettings]:
-    """Return the settings of every rule by name. Raise Refused if the rules were not read."""
+def configured_rules(view: HaModel, wanted: str = "", replaced: str | None = None) -> Mapping[str, RuleSettings]:
+    """Return the settings of every rule by name, or raise Refused. See :func:`withhold` for the other arguments."""
     entries = view.files.rules.or_none if view.files else None
     if entries is None:
         raise Refused("the HA rules could not be read")
-    return {rule.id: _rule_settings(rule) for rule in entries}
+    return {rule.id: _rule_settings(rule, withhold(rule.comment, wanted, replaced)) for rule in entries}
 
 
-def configured_groups(view: HaModel) -> Mapping[str, RuleSettings]:
-    """Return the settings of every group by name. Raise Refused if the groups were not read."""
+def configured_groups(view: HaModel, wanted: str = "", replaced: str | None = None) -> Mapping[str, RuleSettings]:
+    """Return the settings of every group by name, or raise Refused. See :func:`withhold` for the other arguments."""
     entries = view.files.groups.or_none if view.files else None
     if entries is None:
         raise Refused("the HA groups could not be read")
-    return {group.name: _group_settings(group) for group in entries}
+    return {group.name: _group_settings(group, withhold(group.comment, wanted, replaced)) for group in entries}
 
 
-def _rule_settings(rule: HaRule) -> RuleSettings:
+def _rule_settings(rule: HaRule, comment: str) -> RuleSettings:
     is_default = rule.type == RuleKind.NODE_AFFINITY and rule.affinity == POSITIVE
     options = dict(rule.extra) | {
         "strict": "1" if rule.strict else "",
         "disable": "1" if rule.disabled else "",
         "affinity": "" if is_default else rule.affinity or "",
-        "comment": rule.comment,
+        "comment": comment,
     }
     return RuleSettings(rule.type, tuple(sorted(set(rule.resources))), _nodes(rule.nodes)).with_options(options)
 
 
-def _group_settings(group: HaGroup) -> RuleSettings:
+def _group_settings(group: HaGroup, comment: str) -> RuleSettings:
     options = dict(group.extra) | {
         "restricted": "1" if group.restricted else "",
         "nofailback": "1" if group.nofailback else "",
-        "comment": group.comment,
+        "comment": comment,
     }
     return RuleSettings(RuleKind.GROUP, (), _nodes(group.nodes)).with_options(options)
 

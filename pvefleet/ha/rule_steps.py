@@ -12,10 +12,12 @@ from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.ha_placement.rules import resolve_rules
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
+from pvefleet.core.comments import CommentOwner
 from pvefleet.core.errors import Refused
 from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.commands import Command
+from pvefleet.engine.comment_commands import with_comment_change
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -43,11 +45,18 @@ _CRM_REACTION_SECONDS = 15.0
 """Seconds until the CRM has requested the first moves. It reads its configuration once per 10 s cycle."""
 
 
-def has_rule_settings(facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group: bool) -> Verdict:
-    """Check that the rule or group has the *wanted* settings or, if *wanted* is None, that it does not exist."""
+def has_rule_settings(
+    facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group: bool, replaced: str | None = None
+) -> Verdict:
+    """Check that the rule or group has the *wanted* settings or, if *wanted* is None, that it does not exist.
+
+    *replaced* is the comment that the rule or group had before the change.
+    """
     view = build_ha_model(facts)
     try:
-        current = (configured_groups if group else configured_rules)(view).get(name)
+        current = (configured_groups if group else configured_rules)(
+            view, wanted.comment if wanted else "", replaced
+        ).get(name)
     except Refused as refused:
         return unmet(refused.message)
     if current == wanted:
@@ -93,15 +102,17 @@ def change_rule_step(
     verb = "remove" if after is None else "create" if before is None else "change"
     has_settings = partial(has_rule_settings, name=name, group=group)
     own_consequences = Consequences(changes_ha=partial(_with_settings, name=name, settings=after, group=group))
+    old_comment, new_comment = (settings.comment if settings else None for settings in (before, after))
+    command = Command(through, _argv(name, before, after, unmanaged, group=group), _COMMAND_TIMEOUT)
     return ActionStep(
         id=f"{noun}/{name}{'/back' if is_undo else ''}",
         title=f"{verb} HA {noun} {name}{f': {describe_rule(after)}' if after else ''}",
         reads=READS,
         gate_reads=gate_reads,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), partial(has_settings, wanted=before), *gate),
-        act=(Command(through, _argv(name, before, after, unmanaged, group=group), _COMMAND_TIMEOUT),),
+        act=(with_comment_change(command, CommentOwner(noun), name, old_comment, new_comment),),
         consequences=consequences or own_consequences,
-        done=(partial(has_settings, wanted=after),),
+        done=(partial(has_settings, wanted=after, replaced=old_comment),),
         settled=() if group or after is None else (partial(is_rule_applied, name=name),),
         timeout=_STEP_TIMEOUT + stable_for,
         stable_for=stable_for,

@@ -8,7 +8,6 @@ into a rule with the same comment, and that rule is restored by making it strict
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 
@@ -16,12 +15,10 @@ from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.core.advice import pvefleet_step, remark
+from pvefleet.core.comments import EXISTING, SUSPENSION_MARKER
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import RULE_SUSPENDED
-
-_MARKER = re.compile(r"\[(suspended|unrestricted) by pvefleet for ([^\s\]]+)\] ?(.*)", re.DOTALL)
-"""A stored format: the drained node's name in the cluster, followed by the operator's comment."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +27,10 @@ class SuspendedRule:
 
     Attributes:
         type: the type as written in the file; ``group`` for a group.
-        comment: the operator's comment, without the marker.
+        comment: the operator's comment, without the marker. Only the journals of releases up to 0.6.0 have it.
         was_group: the rule was a suspended group before the upgrade to Proxmox VE 9.
         resources_option: see :meth:`HaModel.resources_option`.
+        has_comment: the operator's comment is in the rule, where the node reads it.
     """
 
     name: str
@@ -40,6 +38,12 @@ class SuspendedRule:
     comment: str = ""
     was_group: bool = False
     resources_option: tuple[str, ...] = field(default=(), compare=False)
+    has_comment: bool = False
+
+    @property
+    def own_comment(self) -> str:
+        """The operator's comment, or the placeholder for it."""
+        return EXISTING if self.has_comment else self.comment
 
     @property
     def is_group(self) -> bool:
@@ -53,23 +57,23 @@ class SuspendedRule:
 
     def marked_comment(self, pve_name: str) -> str:
         """Return the comment that the rule has while it is suspended for the node *pve_name*."""
-        return (
-            f"[{'unrestricted' if self.is_group else 'suspended'} by pvefleet for {pve_name}] {self.comment}".rstrip()
-        )
+        verb = "unrestricted" if self.is_group else "suspended"
+        return f"[{verb} by pvefleet for {pve_name}] {self.own_comment}".rstrip()
 
 
 def split_comment(comment: str) -> tuple[str, str]:
     """Return the node that a comment's marker names, which is empty without a marker, and the operator's comment."""
-    marker = _MARKER.fullmatch(comment)
+    marker = SUSPENSION_MARKER.fullmatch(comment)
     return (marker[2], marker[3]) if marker else ("", comment)
 
 
 def marked_rules(view: HaModel) -> Iterator[tuple[SuspendedRule, str]]:
     """Yield each rule or group that has a marker, with the drained node's name in the cluster."""
     for rule in all_constraints(view):
-        if marker := _MARKER.fullmatch(rule.comment):
+        if marker := SUSPENSION_MARKER.fullmatch(rule.comment):
             was_group = marker[1] == "unrestricted" and rule.kind is not RuleKind.GROUP
-            yield SuspendedRule(rule.name, rule.type, marker[3], was_group, view.resources_option(rule.name)), marker[2]
+            resources = view.resources_option(rule.name)
+            yield SuspendedRule(rule.name, rule.type, "", was_group, resources, bool(marker[3])), marker[2]
 
 
 def is_suspended(view: HaModel, rule: SuspendedRule) -> bool:

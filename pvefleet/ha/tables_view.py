@@ -59,7 +59,6 @@ def print_services(services: Sequence[HaServiceRow], console: Console) -> None:
         Column("MAX RESTART", right=True, shrink_order=5, hide_if_cut=True),
         Column("MAX RELOCATE", right=True, shrink_order=5, hide_if_cut=True),
         Column("FAILBACK", shrink_order=6, hide_if_cut=True),
-        Column("COMMENT", shrink_order=4, free_text=True),
     ]
     rows: list[list[Cell]] = [
         [
@@ -72,7 +71,6 @@ def print_services(services: Sequence[HaServiceRow], console: Console) -> None:
             _number(row.max_restart, _NOTHING),
             _number(row.max_relocate, _NOTHING),
             _yes_or_no(row.failback),
-            row.comment,
         ]
         for row in services
     ]

@@ -65,8 +65,8 @@ def _candidates(
             continue
         vmids = frozenset(int(sid.partition(":")[2]) for sid in (*rule.resources, *companions[rule.key]))
         if vmids & stuck and not _protects_guests(facts, view, rule, vmids):
-            comment, resources = split_comment(rule.comment)[1], view.resources_option(rule.name)
-            yield SuspendedRule(rule.name, rule.type, comment, resources_option=resources), vmids
+            has_comment, resources = bool(split_comment(rule.comment)[1]), view.resources_option(rule.name)
+            yield SuspendedRule(rule.name, rule.type, resources_option=resources, has_comment=has_comment), vmids
 
 
 def _can_be_suspended(view: HaModel, rule: Constraint) -> bool:

@@ -15,8 +15,10 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
 from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
+from pvefleet.core.comments import CommentAction, CommentOwner, withhold
 from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.engine.commands import Command
+from pvefleet.engine.comment_commands import with_comments
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, OnResume, Remedy, Revert, VerificationStep
@@ -86,8 +88,8 @@ def restore_steps(
     The restored rule moves guests if the drained ones did not fail back.
     """
     options = ["--restricted=1"] if rule.is_group else ["--strict=1"] if rule.was_group else []
-    deleted = [*(() if options else ("disable",)), *(() if rule.comment else ("comment",))]
-    options += [_comment_option(rule, rule.comment)] if rule.comment else []
+    deleted = [*(() if options else ("disable",)), *(() if rule.own_comment else ("comment",))]
+    options += [_comment_option(rule, rule.own_comment)] if rule.own_comment else []
     options += ["--delete", ",".join(deleted)] if deleted else []
     gate: tuple[Check, ...] = (
         partial(cluster_health.is_pmxcfs_writable, node=through),
@@ -150,7 +152,9 @@ def _comment_option(rule: SuspendedRule, comment: str) -> str:
 
 def _set(rule: SuspendedRule, through: str, *options: str) -> Command:
     verb = ("groupset",) if rule.is_group else ("rules", "set", rule.type)
-    return Command(through, ("ha-manager", *verb, rule.name, *options), _COMMAND_TIMEOUT)
+    owner = CommentOwner.GROUP if rule.is_group else CommentOwner.RULE
+    command = Command(through, ("ha-manager", *verb, rule.name, *options), _COMMAND_TIMEOUT)
+    return with_comments(command, CommentAction.KEEP, owner, (rule.name,)) if rule.has_comment else command
 
 
 def _configured(view: HaModel, rule: SuspendedRule) -> Constraint | None:
@@ -158,12 +162,14 @@ def _configured(view: HaModel, rule: SuspendedRule) -> Constraint | None:
 
 
 def _is_unchanged(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
-    """Check that the rule is in force with the planned comment, so that restoring it reverts only this run's change."""
+    """Check that the rule is in force, and that restoring it would not delete a new comment."""
     view = build_ha_model(facts)
     current = _configured(view, rule)
     if current is None:
         return unmet(f"{rule.label} was not found")
-    changed = is_suspended(view, rule) or split_comment(current.comment)[1] != rule.comment
+    changed = (
+        is_suspended(view, rule) or withhold(split_comment(current.comment)[1], rule.own_comment) != rule.own_comment
+    )
     return unmet(f"{rule.label} was changed outside this run") if changed else MET
 
 

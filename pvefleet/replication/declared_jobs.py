@@ -83,7 +83,7 @@ def diff_declared_jobs(
         if job.remove_job:
             hint = pvefleet_step("wait until the job is gone", f"{PROGRAM} replication.status")
             raise Refused(f"replication job {job.id} is being removed", hint=hint)
-        before = settings_of(job)
+        before = settings_of(job, entry.settings.comment)
         after = entry.settings if entry.comments else replace(entry.settings, comment=before.comment)
         if after != before:
             changed.append(JobChange(job.id, source, target, before, after))

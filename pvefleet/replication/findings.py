@@ -176,8 +176,7 @@ def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
 
 def _config_line(job: ReplicationJob) -> str:
     source = f" source {job.source}" if job.source else ""
-    comment = f", comment: {job.comment}" if job.comment else ""
-    return f"replication.cfg: target {job.target}{source} schedule {schedule_of(job)}{comment}"
+    return f"replication.cfg: target {job.target}{source} schedule {schedule_of(job)}"
 
 
 def _removal_finding(view: ReplicationView, job: ReplicationJob, mark: str) -> Finding:

@@ -62,7 +62,7 @@ class JobRow:
         schedule: the calendar event, ``*/15`` by default; None if the job configuration was not read.
         meaning: a description of the schedule; empty if the schedule could not be parsed.
         rate: the rate limit in MB (a million bytes) per second; None if there is no limit.
-        comment: the operator's comment.
+        comment: always empty. ``replication.list`` has the operator's comment.
         state: see :class:`JobState`.
         running: whether the job is running now; None if unknown.
         last_sync: the start of the last successful run, in ISO 8601 and the source's time zone. The replica holds the
@@ -156,7 +156,8 @@ class ConfiguredJob:
     """A job as configured in replication.cfg.
 
     Attributes:
-        job, guest, type, target, rate, comment: as in :class:`JobRow`.
+        job, guest, type, target, rate: as in :class:`JobRow`.
+        comment: the operator's comment.
         node: the node that owns the guest now; None if the guest does not exist or was not read.
         source: the source node in the file; None if the file names none.
         schedule: the calendar event, ``*/15`` by default.

@@ -85,7 +85,7 @@ def _row(view: ReplicationView, job: ReplicationJob) -> JobRow:
         schedule=schedule_of(job),
         meaning=describe_schedule(schedule) if schedule else "",
         rate=job.rate,
-        comment=job.comment,
+        comment="",
         state=job_state,
         running=running,
         last_sync=format_timestamp(synced, display_zone) if synced else None,

@@ -14,9 +14,11 @@ from functools import partial
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.replicas.model import effective_target
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
+from pvefleet.core.comments import EXISTING, CommentOwner
 from pvefleet.core.formatting import listed
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
+from pvefleet.engine.comment_commands import with_comment_change
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Revert
@@ -101,15 +103,20 @@ def _step(
     reads: frozenset[Section] = frozenset(),
     revert: Revert | None = None,
     expects: tuple[Expected, ...] = (),
+    comments: tuple[str, str] = ("", ""),
 ) -> ActionStep:
-    """Return a step that runs one ``pvesr`` command on a quorate node. *reads* are the sections that *gate* needs."""
+    """Return a step that runs one ``pvesr`` command on a quorate node. *argv* starts with the verb and the job.
+
+    *reads* are the sections that *gate* needs. *comments* are those of the job before and after the command.
+    """
+    command = Command(through, ("pvesr", *argv), COMMAND_TIMEOUT)
     return ActionStep(
         id=step_id,
         title=title,
         reads=READS,
         gate_reads=reads,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
-        act=(Command(through, ("pvesr", *argv), COMMAND_TIMEOUT),),
+        act=(with_comment_change(command, CommentOwner.JOB, argv[1], *comments),),
         targets=targets,
         done=(done,),
         timeout=STEP_TIMEOUT,
@@ -193,11 +200,12 @@ def update_step(
         f"restore/{job}",
         f"restore the previous settings of replication job {job}",
         ("update", job, *_update_options(after, before)),
-        partial(replication_jobs.job_has_settings, job=job, target=target, settings=before),
+        partial(replication_jobs.job_has_settings, job=job, target=target, settings=before, replaced=after.comment),
         job_targets(job, Access.DISCARDS, Access.CREATES),
         through=through,
         gate=undo_gate,
         reads=REPLICA_READS if undo_gate else frozenset(),
+        comments=(after.comment, before.comment),
     )
     return _step(
         f"update/{job}",
@@ -208,6 +216,7 @@ def update_step(
         through=through,
         gate=gate,
         reads=REPLICA_READS if gate else frozenset(),
+        comments=(before.comment, after.comment),
         revert=Revert.on_undo(undo),
     )
 
@@ -289,7 +298,7 @@ def _update_options(before: JobSettings, after: JobSettings) -> Iterator[str]:
     if after.rate is not None and after.rate != before.rate:
         yield from ("--rate", f"{after.rate:g}")
     if after.comment and after.comment != before.comment:
-        yield from ("--comment", after.comment)
+        yield from (f"--comment={EXISTING}",) if after.comment == EXISTING else ("--comment", after.comment)
     if after.disabled != before.disabled:
         yield from ("--disable", str(int(after.disabled)))
     unset = ["rate"] if before.rate is not None and after.rate is None else []

@@ -70,13 +70,13 @@ class _ChangeJob(Procedure[ChangeJobPremise]):
         return _job_premise(facts, self.job)
 
 
-def _job_premise(facts: ClusterFacts, job_id: str) -> ChangeJobPremise:
+def _job_premise(facts: ClusterFacts, job_id: str, typed_comment: str = "") -> ChangeJobPremise:
     view = replication_jobs.require_quorate_view(facts)
     job = replication_jobs.require_job(view, job_id)
     if job.remove_job:
         raise Refused(f"replication job {job.id} is being removed")
     through, target = replication_jobs.pvesr_node(view, job.guest), effective_target(view, job)
-    return ChangeJobPremise(through, view.node_of(job.guest), target, settings_of(job))
+    return ChangeJobPremise(through, view.node_of(job.guest), target, settings_of(job, typed_comment))
 
 
 def _rescue_advice(outcome: Outcome[Any], jobs: Mapping[str, ChangeJobPremise]) -> Fix:
@@ -108,6 +108,9 @@ class UpdateJob(_ChangeJob):
     @property
     def nothing_to_do_reason(self) -> str:
         return f"replication job {self.job} already has these settings"
+
+    def premise(self, facts: ClusterFacts) -> ChangeJobPremise:
+        return _job_premise(facts, self.job, self.comment or "")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the next runs and the pitfalls of the new schedule."""

@@ -90,8 +90,12 @@ def test_a_failover_releases_and_starts_an_ha_resource_in_error_state(tmp_path: 
     assert report.state is RunState.DONE
     assert stage.world.running_on == {100: "pve03", 101: "pve03"}
     assert ha_commands_run(stage) == RELEASE_COMMANDS[managed]
-    line = "ha-manager add vm:100 --state started --max_restart=3 --failback=0 '--comment=the one db'"
-    assert any(note.endswith(line) for note in report.next) is not managed
+    lines = [note[note.index("ha-manager add") :] for note in report.next if "ha-manager add" in note]
+    assert len(lines) == (0 if managed else 1)
+    assert "the one db" not in repr((plan, report, [file.read_text() for file in tmp_path.glob("**/runs/*/header")]))
+    for line in lines:
+        assert stage.shell.run("pve01", ("/bin/sh", "-c", line)).exit == 0
+        assert section.parse(stage.world.ha.resources) == section.parse(CONFIGURED)
 
 
 @pytest.mark.parametrize("managed", [True, False])

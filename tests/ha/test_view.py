@@ -75,8 +75,8 @@ pve01  online       active            3s ago   no                   3  armed
 pve02  online       active            3s ago   no                   3  armed
 pve03  maintenance  maintenance mode  3s ago   draining             0  released
 
-hidden columns: MAX RESTART, MAX RELOCATE, FAILBACK, COMMENT, TYPE, DRIVER,
-                SERVICES; --wide shows all
+hidden columns: MAX RESTART, MAX RELOCATE, FAILBACK, TYPE, DRIVER, SERVICES;
+                --wide shows all
 
 1 critical finding, 1 warning
 CRITICAL  HA resource vm:200 is in error state on pve02  [HAV-E-0003]
@@ -109,7 +109,7 @@ def test_ha_reports_have_no_line_wider_than_the_terminal(
 def test_ha_status_shows_the_hidden_columns_on_a_wide_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     printed = render(ha_report(world_with_problems().ha_facts()), monkeypatch, 200)
 
-    assert "Web server principal" in printed
+    assert "Web server principal" not in printed
     assert "Software Watchdog" in printed
     assert "node-affinity" in printed
     assert "MAX RESTART  MAX RELOCATE" in printed

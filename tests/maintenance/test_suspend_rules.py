@@ -23,6 +23,7 @@ from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.programs.ha import STRICT_RULES_VERSION
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.planted_comments import MARKER, stored_traces, traces_in
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.step_failures import failure_reasons
 
@@ -213,6 +214,26 @@ def test_undo_or_clean_restores_the_suspended_ha_rule_after_the_guest_is_back(
     resume_open_run(stage.process("two"), type(procedure), abort, sweep=sweep)
 
     assert (rules(stage), running_guests(stage)[103]) == (before, "pve02")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("edited", ["%C5%81 1%25", "edited", ""])
+def test_the_comment_of_a_suspended_rule_is_restored_from_the_rule_and_is_not_journaled(
+    stage: Stage, edited: str
+) -> None:
+    stage.world.ha.rules = SPREAD.replace("%C5%81 1%25", MARKER)
+    reports = [plan(stage, DRAIN), run(stage, DRAIN)]
+    assert rules(stage)["spread"]["comment"] == f"[suspended by pvefleet for pve02] {MARKER}"
+
+    def edit(_call: object) -> None:
+        stage.world.ha.rules = (stage.world.ha.rules or "").replace(MARKER, edited)
+
+    stage.before("^python3 -ISB - /etc/pve", edit)
+    reports += [plan(stage, Undrain("pve02")), run(stage, Undrain("pve02"), 2)]
+
+    assert rules(stage)["spread"].keys().isdisjoint({"disable"} if edited else {"disable", "comment"})
+    assert rules(stage)["spread"].get("comment", "") == edited
+    assert not [*traces_in(repr(reports)), *stored_traces(stage)]
 
 
 def test_a_strict_rule_is_suspended_only_if_its_guest_can_start_everywhere(stage: Stage) -> None:

@@ -30,7 +30,7 @@ def test_healthy_replication_jobs_report_all_fields_and_no_findings() -> None:
     ]
     first = rows_by_job(report)["100-0"]
     assert (first.state, first.lag_seconds, first.fail_count, first.duration_seconds) == (JobState.OK, 300, 0, 3.25)
-    assert (first.rate, first.comment, first.name, first.type) == (50, "base de données", "vm100", "qemu")
+    assert (first.rate, first.comment, first.name, first.type) == (50, "", "vm100", "qemu")
     assert (first.last_sync, first.period_seconds) == ("2026-11-18T12:01:40+01:00", 900)
     assert (first.next, first.next_run) == (NextRun.AT, "2026-11-18T12:15:00+01:00")
     assert (first.running, first.target_online) == (False, True)

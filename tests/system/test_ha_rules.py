@@ -92,3 +92,26 @@ def test_conflicting_ha_rule_is_refused_and_a_rule_is_deleted_with_its_last_gues
     cluster.fab("ha.enable", "105", "--yes")
     cluster.fab("ha.remove", "105", "--yes")
     assert "105" not in cluster.file("resources") + cluster.file("rules")
+
+
+def test_undo_from_another_workstation_restores_comments_that_no_journal_contains(
+    cluster: HaCluster, operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    word = "hunter2"
+    cluster.fab("ha.add", "105", f"""--comment={word} "séparé" isn't 100%41""", "--yes")
+    cluster.fab("ha.add-rule", "shop", "--guests=105", "--prefer=pve01", f'--comment={word} "Łódź": 100%41', "--yes")
+    read = ["cat", "/etc/pve/ha/resources.cfg", "/etc/pve/ha/rules.cfg"]
+    before = lab.exec("pve01", read)[1]
+    assert b"s\xe9par\xe9" in before
+
+    for argv in (("ha.set", "105", "--comment=typed"), ("ha.remove", "105")):
+        changed = cluster.fab(*argv, "--yes")
+        assert lab.exec("pve01", read)[1] != before
+        run = cluster.fab("run.show", "--json").document["id"]
+        undone = operator.fab("run.undo", run, "--yes", PVEFLEET_STATE=str(tmp_path / "other"))
+
+        assert undone.exit == 0, undone.out + undone.err
+        assert sorted(lab.exec("pve01", read)[1].split(b"\n\n")) == sorted(before.split(b"\n\n"))
+        assert word not in changed.out + changed.err + undone.out + undone.err
+        assert lab.exec("pve01", ["grep", "-r", word, f"/var/lib/pvefleet/runs/{run}"])[0] == 1
+    cluster.fab("ha.remove", "105", "--yes")

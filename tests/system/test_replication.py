@@ -127,7 +127,7 @@ def test_replication_status_shows_every_job_with_the_lag_from_its_source_node(op
     assert {row["state"] for row in found.values()} == {"ok", "failing"}
     for row in found.values():
         assert AGE <= row["lag_seconds"] < AGE + 120
-        assert row["comment"] == "made by a test"
+        assert row["comment"] == ""
     assert found[jobs.of("pve02")]["reason"] == REASON
     assert ("REP-E-0001", jobs.of("pve02")) in result.findings
     assert result.exit == 5

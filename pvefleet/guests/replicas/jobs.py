@@ -13,6 +13,7 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import ReplicationView, effective_target, replication_view, schedule_of
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.comments import withhold
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -31,9 +32,9 @@ class JobSettings:
     disabled: bool = False
 
 
-def settings_of(job: ReplicationJob) -> JobSettings:
-    """Return a job's settings from replication.cfg."""
-    return JobSettings(schedule_of(job), job.rate, job.comment, job.disabled)
+def settings_of(job: ReplicationJob, wanted: str = "", replaced: str | None = None) -> JobSettings:
+    """Return a job's settings from replication.cfg. See :func:`withhold` for the other arguments."""
+    return JobSettings(schedule_of(job), job.rate, withhold(job.comment, wanted, replaced), job.disabled)
 
 
 @cached_per_facts
@@ -121,8 +122,10 @@ def job_is_enabled(facts: ClusterFacts, *, job: str) -> Verdict:
     return unmet(f"replication job {job} is disabled") if found.disabled else MET
 
 
-def job_has_settings(facts: ClusterFacts, *, job: str, target: str, settings: JobSettings) -> Verdict:
-    """Check that the job exists with this target and these settings."""
+def job_has_settings(
+    facts: ClusterFacts, *, job: str, target: str, settings: JobSettings, replaced: str | None = None
+) -> Verdict:
+    """Check that the job exists with this target and these settings. *replaced* is its comment before the change."""
     view = quorate_view(facts)
     if view is None:
         return unmet(_NOT_READ)
@@ -131,7 +134,7 @@ def job_has_settings(facts: ClusterFacts, *, job: str, target: str, settings: Jo
         return unmet(f"replication job {job} does not exist")
     if effective_target(view, found) != target:
         return unmet(f"replication job {job} has a different target: {found.target}")
-    seen = settings_of(found)
+    seen = settings_of(found, settings.comment, replaced)
     return (
         MET if seen == settings else unmet(f"replication job {job} has different settings: {_describe_settings(seen)}")
     )

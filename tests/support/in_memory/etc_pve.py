@@ -49,6 +49,8 @@ class EtcPve:
         files = {
             ".members": world._members(world[name])[1],
             "ha/resources.cfg": world.ha.resources,
+            "ha/rules.cfg": world.ha.rules or "",
+            "ha/groups.cfg": world.ha.groups or "",
             "ha/manager_status": json.dumps(world.ha.manager),
             "replication.cfg": world.cfg or "",
             **({"corosync.conf": text} if (text := world.shared_conf(name)) else {}),

@@ -48,10 +48,12 @@ def _read_changed_files(call: Call) -> None:
 
 
 def python3(call: Call) -> str | RealProgram | None:
-    """Run pvefleet's task queue and its program that holds guests. A backup of the configuration has no effect."""
+    """Run pvefleet's task queue, and its programs for comments and held guests. A configuration backup does nothing."""
     match call.argv[1:]:
         case ["-ISB", "-", output, *_] if output.endswith("/out"):
             return call.stage.tasks.submit(call.name, call.read_stdin(), call.argv[3:])
+        case ["-ISB", "-", "/etc/pve", *_]:
+            return RealProgram(sys.executable)
         case ["-ISB", "-", *_]:
             return ""
         case ["-I", "-S", "-c", _, "/etc/pve", *_]:
