@@ -115,7 +115,7 @@ def test_crash_test_counts_writes_lost_after_ha_recovery_separately_if_pvefleet_
 def test_sshd_client_alive_setting_ends_the_import_from_a_dead_node_before_ha_could_recover_the_guest(
     cluster: Cluster,
 ) -> None:
-    settings = "ClientAliveInterval 10\nClientAliveCountMax 3\n"
+    settings = "ClientAliveInterval 5\nClientAliveCountMax 2\n"
     shell(cluster.lab, PARTNER, "cat >/etc/ssh/sshd_config.d/alive.conf && systemctl reload ssh", stdin=settings)
     recovery = recovery_of(cluster, VM, replace(VM, vmid=202, replicas=(THIRD,)))
     cluster.stall_replication(recovery.guests)
