@@ -208,25 +208,25 @@ def unlock(c, guest, off):
         "lost": "The node that is down.",
         "to": "Target node for all guests. Default: the node with each guest's newest replica.",
         "guests": "Guests to fail over: 100,200-220,web*,@tag-X,@pool-X. A leading - excludes.",
-        "start": "Guests to start: onboot, unless-stopped (all that may have been running), was-running, all or none.",
+        "start": "Guests to start: unless-stopped (default: all that may have run), was-running, onboot, all or none.",
         "off": "NODE=HOW: state that NODE is powered off and how you know. On a terminal, you are asked instead.",
         "died": "When the node was powered off, if known, such as 03:10. Data loss is calculated up to this time.",
     },
 )
-def failover(c, off, lost="", to="", guests="@all", start="onboot", died=""):
+def failover(c, off, lost="", to="", guests="@all", start="unless-stopped", died=""):
     """Start a failed node's guests on other nodes.
 
-    Guests start from their replicas or from shared storage. For each guest, the
-    plan shows the target node, the age of the replica and the data loss in
-    seconds, or why the guest cannot be moved. The command is always refused if
+    Guests start from their replicas or from shared storage, unless they are known
+    to have been stopped. The plan shows each guest's target node, replica age and
+    data loss, or why the guest cannot be moved. The command is always refused if
     the node shows a sign of life (see node.evidence). Replication to the failed
     node stays disabled, to protect its unreplicated data when it returns.
     Exit codes: 0 done, 3 refused (no changes made), 20 stopped midway (see
     run.resume), 21 a guest failed to start.
 
-      pvefleet guest.failover pve02 --start unless-stopped
+      pvefleet guest.failover pve02
       pvefleet guest.failover pve02 --off pve02='both plugs pulled' --plan
-      pvefleet guest.failover pve02 --to pve03 --guests 100 --start all
+      pvefleet guest.failover pve02 --to pve03 --guests 100 --start none
     """
     from pvefleet.failover.command import failover as build_procedure
 
@@ -382,7 +382,7 @@ def backups(c, guests="@all"):
         "to": "Target node. Default: the guest's own node, or else a node with enough capacity.",
         "storage": "Storage for all disks. Default: each disk's original storage.",
         "as": "Restore a copy with this VMID and new MAC addresses, and leave the original alone.",
-        "start": "Guests to start: onboot (those that onboot or HA would start; never a copy), all or none.",
+        "start": "auto (default: as after a failover if the node is down, else by onboot or HA), onboot, all or none.",
         "parallel": "Restores at the same time on each storage and on each node. Default: 2.",
         "held": "Restore only the guests that are held, as after node.restore.",
         "no-verify": "Do not read each archive through first. This is faster, but finds a damaged archive later.",
@@ -405,7 +405,7 @@ def restore(
     to="",
     storage="",
     as_="",
-    start="onboot",
+    start="auto",
     parallel="2",
     held=False,
     no_verify=False,

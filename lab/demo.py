@@ -75,7 +75,7 @@ def _run_scenario(lab: Lab, tool: _Tool) -> None:
     lab.kill("pve02")
     _run_on(lab, "pve01", _WAIT_FOR_TWO_VOTES)
     tool.show("cluster.status", expected=(_CRITICAL,))
-    failover = ("guest.failover", "pve02", "--start", "unless-stopped")
+    failover = ("guest.failover", "pve02")
     plan = tool.document(*failover, "--plan")
     shop = next(entry for entry in plan["guests"] if entry["guest"] == 101)
     min_loss, max_loss = shop["lost"], shop["lost_at_most"] or shop["lost"]

@@ -13,7 +13,7 @@ from pvefleet.facts.agent.black_box import BLACK_BOX, LAST_SEEN, LastGuest, Last
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.agent import AGENT_VERSION_DIFFERS, BLACK_BOX_GUEST_STATES, BLACK_BOX_STALE
 
-_STALE_SECONDS = 1800.0
+STALE_SECONDS = 1800.0
 """Seconds until a black box is stale. In a large cluster, the last node takes over long after the first has failed."""
 
 
@@ -66,7 +66,7 @@ def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:
             )
             yield AGENT_VERSION_DIFFERS.finding(node.name, message)
         box = f"the black box (cluster state record) on {node.name}"
-        if node.machine.or_none and min(node.agent.age, node.machine.value.uptime) > _STALE_SECONDS:
+        if node.machine.or_none and min(node.agent.age, node.machine.value.uptime) > STALE_SECONDS:
             yield BLACK_BOX_STALE.finding(node.name, f"{box} has not been updated for {span(node.agent.age)}")
         elif (records := node.get(BLACK_BOX)) and records.problem:
             yield BLACK_BOX_STALE.finding(node.name, f"{box} could not be read: {records.problem.message}")

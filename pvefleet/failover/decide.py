@@ -18,13 +18,14 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.failover.decision import Decision, NotMoved, Risk
 from pvefleet.failover.placement import PlacementTerms, place_guests
-from pvefleet.failover.starts import StartPolicy, is_wanted_running, known_states
+from pvefleet.failover.starts import DEFAULT_START, StartPolicy, forecast_states, is_wanted_running, known_states
 from pvefleet.findings.failover import HA_NOT_RECOVERING
 from pvefleet.guests.backup.other_site import site_held_for
 from pvefleet.guests.backup.restore_tests import is_test_guest
 from pvefleet.guests.inventory import Guest, GuestInventory, guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.needs import Needs, needs_from_config
+from pvefleet.guests.owed import held_guests
 from pvefleet.guests.placement.target_node import TargetNode, target_node
 from pvefleet.guests.replicas.jobs import quorate_jobs, quorate_view
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
@@ -48,6 +49,7 @@ class FailoverOptions:
     Attributes:
         lost: the failed node.
         to: the only node that may receive guests; empty for any node.
+        start: which guests are started. The field's default is for old journals; a new run has ``DEFAULT_START``.
         most_lost: the seconds of writes that a guest may lose; None for no limit.
         died: the Unix time at which the node stopped, if it is known. None means when it left the membership, or later.
     """
@@ -86,7 +88,9 @@ def decide_failover(
     staying: list[NotMoved] = []
     released: dict[int, str] = {}
     ha_memory = 0
-    states = known_states(facts, options.lost)
+    states = forecast_states(facts, options.lost) if hypothetical else known_states(facts, options.lost)
+    held = held_guests(facts)
+    assumed: set[int] = set()
     for guest in inventory.guests:
         if guest.node != options.lost or (chosen is not None and guest.vmid not in chosen) or is_test_guest(guest):
             continue
@@ -95,7 +99,11 @@ def decide_failover(
             staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
             continue
         wanted = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
-        wanted = replace(wanted, onboot=is_wanted_running(facts, options.start, wanted, states.get(guest.vmid)))
+        may_be_held = guest.vmid in held.value if held.is_read else not hypothetical
+        is_wanted = is_wanted_running(options.start, wanted, states.get(guest.vmid), may_be_held=may_be_held)
+        if is_wanted and not (wanted.onboot or guest.vmid in states or guest.ha_managed):
+            assumed.add(guest.vmid)
+        wanted = replace(wanted, onboot=is_wanted)
         why, risk = why_left_to_ha(guest, ha)
         if risk and f"{risk.code}:{guest.vmid}" in accepted:
             why, risk = "", None
@@ -116,7 +124,7 @@ def decide_failover(
     def starts(needed: Needs) -> bool:
         return (all_start or (needed.onboot and not none_starts)) and not site_held_for(facts, needed.vmid)
 
-    terms = PlacementTerms(end, options.most_lost, starts, accepted)
+    terms = PlacementTerms(end, options.most_lost, starts, accepted, assumed)
     targets = tuple(node for node in candidate_nodes(facts, options) if node.name not in unavailable)
     for place in targets:
         # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.
@@ -126,6 +134,12 @@ def decide_failover(
         replace(guest, ha=released[guest.vmid]) if guest.vmid in released else guest for guest in placed.going
     )
     return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda guest: guest.vmid)), placed.doubts)
+
+
+def decide_default_failover(facts: ClusterFacts, node: str, unavailable: frozenset[str] = frozenset()) -> Decision:
+    """Return what ``guest.failover`` without options would do if *node* and the *unavailable* nodes failed now."""
+    options = FailoverOptions(node, start=DEFAULT_START)
+    return decide_failover(facts, options, hypothetical=True, unavailable=unavailable)
 
 
 def last_possible_write(facts: ClusterFacts, options: FailoverOptions) -> int:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.decide import FailoverOptions, decide_failover
+from pvefleet.failover.decide import decide_default_failover
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.inventory import Guest, guests_by_vmid
 from pvefleet.guests.placement.fit import Doubt, Need
@@ -17,7 +17,7 @@ from pvefleet.ha.manual_moves import ManualMove
 
 def forecast_failover(facts: ClusterFacts, node: str, unavailable: frozenset[str]) -> Iterator[ManualMove]:
     """Yield the result of ``guest.failover`` for each guest of *node*, without the *unavailable* nodes as targets."""
-    decision = decide_failover(facts, FailoverOptions(node), hypothetical=True, unavailable=unavailable)
+    decision = decide_default_failover(facts, node, unavailable)
     guests = guests_by_vmid(facts)
     for moved in decision.going:
         action = f"fail over to {moved.target} with {PROGRAM} guest.failover {node}"

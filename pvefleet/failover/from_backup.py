@@ -10,12 +10,13 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
 from pvefleet.failover.decide import FailoverOptions
-from pvefleet.failover.starts import StartPolicy, known_states
+from pvefleet.failover.starts import DEFAULT_START, StartPolicy, known_states
 from pvefleet.guests.backup.restore_points import restore_points
 from pvefleet.guests.steps.gates import format_vmids
 
-READS = frozenset({BACKUPS, BLACK_BOX})
+READS = frozenset({BACKUPS, BLACK_BOX, HA})
 """A listing can take minutes, so it is read only after the other guests have started, or if none can be moved."""
 
 
@@ -45,15 +46,12 @@ def restore_advice(facts: ClusterFacts, options: FailoverOptions, vmids: Sequenc
 
 def _restore_commands(facts: ClusterFacts, options: FailoverOptions, vmids: Sequence[int]) -> list[str]:
     """Return the restores that start the same guests as the failover would have. The most urgent is the last."""
-    states = known_states(facts, options.lost)
-    groups: dict[str, list[int]] = {"none": [], "onboot": [], "all": []}
-    for vmid in vmids:
-        if options.start not in (StartPolicy.WAS_RUNNING, StartPolicy.UNLESS_STOPPED):
-            groups[options.start].append(vmid)
-        elif vmid in states:
-            groups["all" if states[vmid] else "none"].append(vmid)
-        else:
-            groups["all" if options.start is StartPolicy.UNLESS_STOPPED else "onboot"].append(vmid)
-    return [
-        f"{PROGRAM} guest.restore {selector_for(group)} --start {start}" for start, group in groups.items() if group
-    ]
+    if options.start is StartPolicy.WAS_RUNNING:
+        states = known_states(facts, options.lost)
+        groups = {
+            " --start onboot": [vmid for vmid in vmids if vmid not in states],
+            "": [vmid for vmid in vmids if vmid in states],
+        }
+    else:
+        groups = {"" if options.start is DEFAULT_START else f" --start {options.start}": list(vmids)}
+    return [f"{PROGRAM} guest.restore {selector_for(group)}{option}" for option, group in groups.items() if group]

@@ -1,6 +1,7 @@
 """Choose the target node for each guest: the node with the newest replica, as long as it has enough capacity.
 
-Guests are placed in their startup order, so if capacity runs out, the guests that start last stay behind.
+Guests are placed in their startup order, so if capacity runs out, the guests that start last stay behind. Guests
+that are only assumed to have been running are placed after all others.
 """
 
 from __future__ import annotations
@@ -42,19 +43,25 @@ _EXCLUDED_BY_TO = "--to selects another node"
 
 @dataclass(frozen=True, slots=True)
 class PlacementTerms:
-    """The inputs for placement: when the guests last wrote, and the seconds that each may lose (None for any)."""
+    """The inputs for placement: when the guests last wrote, and the seconds that each may lose (None for any).
+
+    The *assumed* guests are started although neither ``onboot`` nor a record says that they were running.
+    """
 
     end: LastWriteBounds
     max_data_loss: float | None
     starts: Callable[[Needs], bool]
     accepted: Collection[str] = ()
+    assumed: Collection[int] = ()
 
 
 def place_guests(guests: Sequence[Needs], places: Sequence[TargetNode], terms: PlacementTerms) -> Decision:
     """Return where each guest goes, or why it stays. The capacity of each guest is reserved on its target."""
     in_order = sorted(guests, key=lambda guest: (start_rank(guest.startup.order), guest.vmid))
     doubts: dict[int, list[Doubt]] = defaultdict(list)
-    settled = [_place(guest, places, terms, doubts) for guest in in_order]
+    by_priority = sorted(in_order, key=lambda guest: guest.vmid in terms.assumed)
+    results = {guest.vmid: _place(guest, places, terms, doubts) for guest in by_priority}
+    settled = [results[guest.vmid] for guest in in_order]
     staying = sorted((result for result in settled if isinstance(result, NotMoved)), key=lambda result: result.vmid)
     return Decision(tuple(result for result in settled if isinstance(result, Relocated)), tuple(staying), dict(doubts))
 

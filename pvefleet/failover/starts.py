@@ -6,12 +6,16 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
 
-from pvefleet.cluster.black_box import last_seen_at, last_seen_guests
+from pvefleet.cluster.black_box import STALE_SECONDS, last_seen_at, last_seen_guests
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.formatting import listed, selector_for, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.backup.other_site import site_held_for
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.steps.downtime import impact_line
@@ -31,20 +35,47 @@ class StartPolicy(StrEnum):
     NONE = "none"
 
 
+DEFAULT_START = StartPolicy.UNLESS_STOPPED
+
+
+@cached_per_facts
 def known_states(facts: ClusterFacts, lost: str) -> Mapping[int, bool]:
-    """Return whether each guest was running on the node *lost*, for the guests whose state the black box has."""
+    """Return whether each guest was running on the node *lost*, for the guests whose state the black box has.
+
+    If the node outlived its record for long, a guest that was stopped then may have been started since.
+    """
     guests = last_seen_guests(facts, lost).values()
+    if guests and _has_outlived_record(facts, lost):
+        return {guest.vmid: True for guest in guests if guest.was_running}
     return {guest.vmid: guest.was_running for guest in guests if guest.was_running or guest.state == "stopped"}
 
 
-def is_wanted_running(facts: ClusterFacts, policy: StartPolicy, guest: Needs, was_running: bool | None) -> bool:
+def _has_outlived_record(facts: ClusterFacts, lost: str) -> bool:
+    """Compare the record with the node's last LRM status. The node's own clock dates both."""
+    recorded = last_seen_at(facts, lost) or 0.0
+    statuses = (lrm.status for lrm in build_ha_model(facts).lrms if lrm.name == lost and lrm.status)
+    return any((status.timestamp or 0) - recorded > STALE_SECONDS for status in statuses)
+
+
+@cached_per_facts
+def forecast_states(facts: ClusterFacts, node: str) -> Mapping[int, bool]:
+    """Return what :func:`known_states` would return if *node* failed now."""
+    responding = facts.responding_node(node)
+    if responding is None:
+        return known_states(facts, node)
+    if responding.agent is None:
+        return {}
+    guests = (guest for guest in guest_inventory(facts).guests if guest.node == node)
+    return {guest.vmid: guest.state is not GuestState.STOPPED for guest in guests}
+
+
+def is_wanted_running(policy: StartPolicy, guest: Needs, was_running: bool | None, *, may_be_held: bool) -> bool:
     """Return whether *policy* selects a guest that is no HA resource. *was_running* is None if that is unknown."""
     if policy not in (StartPolicy.WAS_RUNNING, StartPolicy.UNLESS_STOPPED):
         return guest.onboot
     if policy is StartPolicy.WAS_RUNNING:
         return guest.onboot if was_running is None else was_running
-    held = held_guests(facts).or_none
-    if held is None or guest.vmid in held or guest.lock == "suspended":
+    if may_be_held or guest.lock == "suspended":
         # A hold turns onboot off, and a hibernated VM was not running.
         return guest.onboot and was_running is not False
     return was_running is not False
@@ -61,7 +92,7 @@ def start_notes(
         yield f"no black box record of {lost} was read; using onboot instead"
     if policy is StartPolicy.UNLESS_STOPPED:
         assumed = [guest for guest in guests if guest.start and not guest.ha and guest.vmid not in states]
-        yield from _assumption_notes(assumed, selector, is_only_guest=len(guests) == 1)
+        yield from assumption_notes({guest.vmid: guest.type for guest in assumed}, selector, total=len(guests))
     by_reason: dict[str, list[Relocated]] = {}
     for guest in guests:
         if not guest.start:
@@ -73,18 +104,22 @@ def start_notes(
         yield f"to start {'it' if len(later) == 1 else 'them'} afterwards: {command}"
 
 
-def _assumption_notes(assumed: Sequence[Relocated], selector: str, *, is_only_guest: bool) -> Iterator[str]:
-    """Yield every guest that is started although its last state is unknown, and how to prevent that."""
+def assumption_notes(
+    assumed: Mapping[int, str], selector: str, *, total: int, option: str = "--guests "
+) -> Iterator[str]:
+    """Yield every guest that is started although its last state is unknown, and how to prevent that.
+
+    *assumed* has the types of those guests by VMID. The plan has *total* guests, and *option* precedes its *selector*.
+    """
     if not assumed:
         return
-    guests = sorted(assumed, key=lambda guest: guest.vmid)
-    labels = [f"{TYPE_LABELS[guest.type]} {guest.vmid}" for guest in guests]
+    labels = [f"{TYPE_LABELS[kind]} {vmid}" for vmid, kind in sorted(assumed.items())]
     yield f"assumed to have been running (no black box record): {listed(labels, limit=len(labels))}"
-    if is_only_guest:
+    if total == 1:
         yield f"if it was stopped on purpose, use --start {StartPolicy.NONE}"
     else:
-        example = shlex.quote(f"{selector},-{guests[0].vmid}")
-        yield f"exclude any that was stopped on purpose, as in --guests {example}"
+        example = shlex.quote(f"{selector},-{min(assumed)}")
+        yield f"exclude any that was stopped on purpose, as in {option}{example}"
 
 
 def _why_not_started(facts: ClusterFacts, policy: StartPolicy, guest: Relocated, was_running: bool | None) -> str:
@@ -100,6 +135,4 @@ def _why_not_started(facts: ClusterFacts, policy: StartPolicy, guest: Relocated,
         return "stopped in HA"
     if was_running is False and policy is not StartPolicy.ONBOOT:
         return "stopped before the failure"
-    if was_running is False or policy is StartPolicy.UNLESS_STOPPED:
-        return "onboot is not set"
-    return f"onboot is not set; --start {StartPolicy.UNLESS_STOPPED} includes such guests"
+    return "onboot is not set"

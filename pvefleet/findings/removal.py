@@ -96,7 +96,7 @@ GUESTS_REMAIN_ON_REMOVED_NODE = Kind(
         "After the removal, you would have to move each guest configuration manually (mv -n within /etc/pve/nodes) to "
         "a node that has its disks"
     ),
-    pvefleet_step("Fail over the guests first", "pvefleet guest.failover {subject} --start unless-stopped"),
+    pvefleet_step("Fail over the guests first", "pvefleet guest.failover {subject}"),
 )
 
 QDEVICE_REMOVED_WITH_NODE = Kind(

@@ -9,9 +9,7 @@ from pvefleet.core.program import with_program_name
 from pvefleet.findings.kind import Kind
 
 FAIL_OVER = pvefleet_step(
-    "fail over its guests",
-    "pvefleet guest.failover {subject} --start unless-stopped",
-    condition="If {subject} stays down",
+    "fail over its guests", "pvefleet guest.failover {subject}", condition="If {subject} stays down"
 )
 SALVAGE = pvefleet_step("Save the unreplicated data on {subject}", "pvefleet guest.salvage {subject}")
 FAIL_BACK = pvefleet_step("Move the guests back to {subject}", "pvefleet guest.failback {subject}")

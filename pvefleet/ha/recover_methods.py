@@ -86,7 +86,7 @@ def _methods_for_recovery(facts: ClusterFacts, resource: StuckResource) -> Itera
 
 def _manual_failover_method(resource: StuckResource) -> HaRecoveryMethod:
     lost = resource.guest.node
-    command = f"{PROGRAM} guest.failover {lost} --guests {resource.guest.vmid} --start all"
+    command = f"{PROGRAM} guest.failover {lost} --guests {resource.guest.vmid}"
     impact = f"{lost} must be confirmed down; unreplicated data may be lost"
     return HaRecoveryMethod("", "fail the guest over manually, from a replica or shared storage", impact, command)
 

@@ -34,7 +34,7 @@ from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.failover.decide import FailoverOptions, cluster_storages, cluster_time, decide_failover
+from pvefleet.failover.decide import cluster_storages, cluster_time, decide_default_failover
 from pvefleet.failover.decision import NotMoved, Relocated
 from pvefleet.failover.forecast import later_start_obstacles
 from pvefleet.failover.start_steps import failover_waves
@@ -58,7 +58,7 @@ from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.manual_moves import undecided_targets
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.what_if_report import GuestForecast
-from pvefleet.recovery.guest_restore.decide import starts_by_default
+from pvefleet.recovery.guest_restore.decide import starts_after_node_failure
 from pvefleet.runbooks.drill_backups import BackupSource, remaining_backups, restore_obstacles, why_backups_are_unknown
 from pvefleet.runbooks.drill_fixes import BACKUP_TOO_OLD, BLOCKER_FIXES, START_TOO_LATE, replication_fix
 from pvefleet.runbooks.drill_providers import StorageLoss, drill_with_providers
@@ -203,7 +203,7 @@ def _drill_node(
         )
         return
     storages, now = cluster_storages(facts) or {}, int(cluster_time(facts))
-    decision = decide_failover(facts, FailoverOptions(node), hypothetical=True)
+    decision = decide_default_failover(facts, node)
     going, staying = _start_times(facts, decision.going), {guest.vmid: guest for guest in decision.staying}
     predictions = predict_ha_guests(facts, node)
     backups = remaining_backups(facts, node, foreign_storages, loss)
@@ -270,7 +270,9 @@ def _restored_row(facts: ClusterFacts, guest: Guest, source: BackupSource) -> Gu
         return row
     if not obstacles and resources is not None and guest.conf is not None:
         resource = resources.get(sid_of(guest))
-        row = replace(row, start=starts_by_default(guest, (resource.state or "started") if resource else ""))
+        row = replace(
+            row, start=starts_after_node_failure(facts, guest, (resource.state or "started") if resource else "")
+        )
     seconds = estimated_restore_seconds(backup.size)
     return replace(row, target=source.readers[0], moment=backup.taken, backup=backup.volid, recovery_seconds=seconds)
 

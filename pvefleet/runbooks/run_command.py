@@ -30,7 +30,7 @@ from pvefleet.runbooks.list_show_print_command import RunbookContext, load_runbo
 from pvefleet.runbooks.parameters import require_all_parameters
 from pvefleet.runbooks.premise import entry_conditions
 from pvefleet.runbooks.report import RunbookReport
-from pvefleet.runbooks.run_report import journaled_runbook, run_report, run_summary, runs_of_commands
+from pvefleet.runbooks.run_report import STARTS_WHAT_RAN, journaled_runbook, run_report, run_summary, runs_of_commands
 from pvefleet.views.present import present_plan
 
 shown = run_report
@@ -94,7 +94,8 @@ def start_run(
     if responding and responding.isdisjoint(polled):
         reason = "the runbook may lack steps, because its nodes did not respond when it was filled in"
         raise Refused(f"refused, no changes were made: {reason}", hint="nodes respond now; run the command again")
-    stored = {"name": filled.name, "set": {setting.name: setting.value for setting in filled.settings}}
+    settings = {setting.name: setting.value for setting in filled.settings}
+    stored = {"name": filled.name, "set": settings, STARTS_WHAT_RAN: True}
     header = Header(
         format=FORMAT,
         id=new_run_id(fleet),

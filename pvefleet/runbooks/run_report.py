@@ -19,24 +19,40 @@ from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.repeated_failures import seconds_since_same_failure
 from pvefleet.engine.run_report import WAITING
 from pvefleet.engine.state_machine import Phase
-from pvefleet.runbooks.filled import FilledRunbook, FilledStep
+from pvefleet.runbooks.filled import FilledRunbook, FilledStep, split_cluster_option
 from pvefleet.runbooks.plain_text import strip_markup
 from pvefleet.runbooks.premise import is_premise_lost, with_default_premise
+
+STARTS_WHAT_RAN = "starts_what_ran"
+"""The key in a run's options that says that its failovers and restores start by default what was running."""
 
 
 def journaled_runbook(header: Header) -> FilledRunbook:
     """Return the filled-in runbook that is stored in a run's journal header."""
     try:
-        stored = json.loads(header.premise)
+        stored, options = json.loads(header.premise), json.loads(header.options)
         filled = decode(FilledRunbook, stored)
     except ValueError as error:
         raise NotUnderstood(
             f"run {header.id}: {error}", hint="resume the run with the version of pvefleet that started it"
         ) from error
+    if STARTS_WHAT_RAN not in options:
+        filled = replace(filled, steps=tuple(map(_with_onboot_default, filled.steps)))
     if any("premise" in step for step in stored["steps"]):
         return filled
     # Releases up to 0.5 store no premise.
     return replace(filled, steps=with_default_premise(filled.steps))
+
+
+def _with_onboot_default(step: FilledStep) -> FilledStep:
+    """Spell out the ``--start`` that a failover or a restore had by default up to release 0.6."""
+    commands = []
+    for command in step.pvefleet:
+        task, *arguments = split_cluster_option(command)[1]
+        has_option = any(argument.partition("=")[0] == "--start" for argument in arguments)
+        needs_option = task.partition(".")[0] in ("guest", "vm", "ct") and task.endswith((".failover", ".restore"))
+        commands.append((*command, "--start", "onboot") if needs_option and not has_option else command)
+    return replace(step, pvefleet=tuple(commands))
 
 
 def runs_of_commands(header: Header, runs: Iterable[KnownRun]) -> list[KnownRun]:

@@ -22,7 +22,7 @@ from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.failover.decide import FailoverOptions, decide_failover
+from pvefleet.failover.decide import decide_default_failover
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
@@ -357,7 +357,7 @@ def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
 def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
     @cache
     def going(node: str) -> Mapping[int, Relocated]:
-        return {guest.vmid: guest for guest in decide_failover(facts, FailoverOptions(node), hypothetical=True).going}
+        return {guest.vmid: guest for guest in decide_default_failover(facts, node).going}
 
     def failover(guest: Guest) -> str:
         if moved := going(guest.node).get(guest.vmid):

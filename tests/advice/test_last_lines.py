@@ -93,7 +93,7 @@ def test_pasting_only_last_lines_never_states_that_a_node_is_off(dead_node: Memo
 def test_evidence_passes_the_operators_statement_on_to_the_failover(dead_node: MemoryBackend) -> None:
     _, lines = dead_node.screen("pvefleet node.evidence pve02 --confirm 'pve02 is off' --reason 'plug pulled'")
 
-    assert lines[-1] == "next: fab guest.failover pve02 --start unless-stopped --off pve02='plug pulled'"
+    assert lines[-1] == "next: fab guest.failover pve02 --off pve02='plug pulled'"
     assert dead_node.screen(f"{lines[-1].removeprefix('next: ')} --plan")[0] == ExitCode.OK
 
 

@@ -28,7 +28,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
 
 VM = Guest(200, container=False, disks=1, thick=True, ha=False, replicas=(PARTNER,))
 CT = Guest(201, container=True, disks=2, thick=False, ha=False, replicas=(PARTNER,))
-HA_RECOVERY_SECONDS = 120
+HA_RECOVERY_SECONDS = 50
+"""The time from the watchdog reset of an isolated node until HA may recover its guests."""
 SUSPEND = "dmsetup wipe_table disk0; zfs set lab:write=1 rpool >/dev/null 2>&1 &"
 REPAIR = "dmsetup load disk0 /run/disk0.table && dmsetup resume disk0"
 

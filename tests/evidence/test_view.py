@@ -88,7 +88,7 @@ pve01        ping   10.77.0.2  no response  no reply
 BMC          power             off          PowerState "Off" by redfish b:443
 BMC          power             off          PowerState "Off" by redfish b:443
 
-next: fab guest.failover pve02 --start unless-stopped
+next: fab guest.failover pve02
 """
     )
 

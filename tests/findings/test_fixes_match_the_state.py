@@ -168,7 +168,7 @@ def test_fix_for_a_dead_node_advises_manual_failover_only_if_it_has_non_ha_guest
 
     assert "fab ha.status" in only_ha
     assert "guest.failover" not in only_ha
-    assert "fab guest.failover pve03 --start unless-stopped" in fix_of(all_findings(world), "NOD-E-0001")
+    assert "fab guest.failover pve03" in fix_of(all_findings(world), "NOD-E-0001")
 
 
 @pytest.mark.parametrize(("strict", "command"), [(True, "fab ha.rules"), (False, "fab ha.set 103 --failback=no")])

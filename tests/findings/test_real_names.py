@@ -70,7 +70,7 @@ def a_rule_with_strangers(world: World) -> None:
         (
             with_guests,
             "NOD-E-0001",
-            ": fab guest.failover pve04 --start unless-stopped. If pve04 is off and can be started now, power it on. "
+            ": fab guest.failover pve04. If pve04 is off and can be started now, power it on. "
             "To find the cause: fab node.why pve04",
         ),
         (kill("pve04"), "NOD-E-0001", "permanently lost, remove it from the cluster: fab cluster.remove pve04 --dead"),

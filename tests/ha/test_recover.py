@@ -146,7 +146,7 @@ def test_ha_recover_offers_no_restart_for_a_guest_in_error_on_an_unreachable_nod
 
     methods, _ = diagnose(stage)
 
-    assert list(methods) == ["fab node.evidence pve02", "fab guest.failover pve02 --guests 100 --start all", "remove"]
+    assert list(methods) == ["fab node.evidence pve02", "fab guest.failover pve02 --guests 100", "remove"]
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pvefleet.core.evidence import ProbeSign
 from tests.journeys.dead_node import DeadNode
 
-FAILOVER = "pvefleet guest.failover pve03 --start unless-stopped"
+FAILOVER = "pvefleet guest.failover pve03"
 IS_OFF, HOW, POWER_OFF = "Is pve03 powered off?", "How do you know?", "Power off pve03 through its BMC now?"
 ACCEPT = "Type 'pve03, accept data loss'"
 STATED = {IS_OFF: "y", HOW: "plug pulled", ACCEPT: "pve03, accept data loss"}

@@ -135,7 +135,7 @@ def test_the_statement_for_the_expected_votes_of_two_nodes_serves_the_failover(t
     answers = {"Is pve02 powered off?": "y", HOW: "fire", "Type": "expected 1"}
     assert site.type("pvefleet cluster.expected 1", answers)[0] == 0
 
-    site.type("pvefleet guest.failover pve02 --start unless-stopped", {"Type": "pve02, accept data loss"})
+    site.type("pvefleet guest.failover pve02", {"Type": "pve02, accept data loss"})
 
     assert site.guests_not_running() == []
 
@@ -223,7 +223,7 @@ def test_a_failover_that_can_move_no_guest_asks_nothing_and_leads_to_the_backups
 
     assert code == 3
     assert "the newest backup is up to 2h" in text
-    assert site.last_line.endswith("guest.restore 104,105 --start all")
+    assert site.last_line.endswith("guest.restore 104,105")
 
 
 def test_a_failover_says_that_a_guest_has_neither_a_replica_nor_a_backup(site):
@@ -240,7 +240,7 @@ def test_the_statement_of_a_failover_serves_the_restore_of_the_guest_that_it_lef
     world.vm(106, "pve03", "memory: 512\nscsi0: local-zfs:vm-106-disk-0,size=4G\n")
     world.backup(106, world.shared.confs[world.place(106)], age=7200)
     site.type(FAILOVER, STATED)
-    assert site.last_line == f"next: {PROGRAM} guest.restore 106 --start all"
+    assert site.last_line == f"next: {PROGRAM} guest.restore 106"
 
     site.type(site.last_line.removeprefix("next: "), {"Type 'reset to backup'": "reset to backup"})
 
@@ -253,4 +253,4 @@ def test_a_restore_warns_that_a_failover_of_shared_disks_loses_nothing(tmp_path)
     _, text = site.type("pvefleet guest.restore 104 --plan")
 
     assert "guest 104 is on shared storage: a failover loses no data, but the backup is 2h" in text
-    assert "guest.failover pve03 --guests 104 --start all" in text
+    assert "guest.failover pve03 --guests 104" in text

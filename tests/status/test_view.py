@@ -59,7 +59,7 @@ CRITICAL  pve02 appears to be down: unreachable over SSH and offline in corosync
           guests on pve02: 110 (lxc)
           fix: If pve02 stays down, fail over those of its guests that are not
           HA resources:
-            fab guest.failover pve02 --start unless-stopped
+            fab guest.failover pve02
           It was not checked whether the return of pve02 would overwrite
           unreplicated data. Before you power pve02 on, check that risk:
             fab cluster.status

@@ -13,7 +13,7 @@ from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
-FAILOVER = "pvefleet guest.failover pve02 --start unless-stopped"
+FAILOVER = "pvefleet guest.failover pve02"
 ANSWERS = {
     "Is pve02 powered off?": "y",
     "How do you know?": "plug pulled",

@@ -88,7 +88,8 @@ def restore(fleet: Fleet, options: RestoreOptions) -> RestoreGuests:
     vmids = {backup.vmid for backup in choice.backups}
     if options.as_id in {backup.listed_vmid for backup in choice.backups}:
         raise UsageError(f"--as {options.as_id} is the guest's own VMID", hint="to replace the guest, omit --as")
-    down = {guest.node for guest in guest_inventory(facts).guests if guest.vmid in vmids and guest.owner_down}
     listed = {entry.name for entry in fleet.entries}
+    selected = (guest for guest in guest_inventory(facts).guests if guest.vmid in vmids)
+    stranded = {guest.vmid: guest.node for guest in selected if guest.owner_down and guest.node in listed}
     key = "".join(filter(str.isdigit, fleet.environment.timestamp()))
-    return RestoreGuests(options, choice, key, tuple(sorted(down & listed)))
+    return RestoreGuests(options, choice, key, tuple(sorted(set(stranded.values()))), stranded=tuple(stranded.items()))

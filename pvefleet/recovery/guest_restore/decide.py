@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from parsers.storage_cfg import Storage
@@ -17,6 +17,7 @@ from pvefleet.facts.backup import takeovers
 from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.failover.starts import DEFAULT_START, forecast_states, is_wanted_running, known_states
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
 from pvefleet.guests import owed
 from pvefleet.guests.backup import hold, other_site, standby
@@ -49,7 +50,7 @@ class Decision:
 
     *taken_over* are the guests that need nothing, because an earlier takeover has restored them. *kept* are those among
     them for which the operator chose the backup. *start_problems* says why a guest that should be started does not
-    fit its node.
+    fit its node. *assumed* are the guests of a failed node whose last state is unknown.
     """
 
     guests: list[RestoredGuest] = field(default_factory=list)
@@ -59,19 +60,29 @@ class Decision:
     taken_over: list[int] = field(default_factory=list)
     kept: list[int] = field(default_factory=list)
     start_problems: dict[int, str] = field(default_factory=dict)
+    assumed: set[int] = field(default_factory=set)
 
 
 def decide_restore(
-    facts: ClusterFacts, options: RestoreOptions, choice: Choice, *, key: str, accepted: Collection[str] = ()
+    facts: ClusterFacts,
+    options: RestoreOptions,
+    choice: Choice,
+    *,
+    key: str,
+    accepted: Collection[str] = (),
+    stranded: Mapping[int, str] | None = None,
 ) -> Decision:
-    """Return the decision. *accepted* risks are ``CODE:SUBJECT``, and remain among the findings."""
+    """Return the decision. *accepted* risks are ``CODE:SUBJECT``, and remain among the findings.
+
+    *stranded* has the node of each guest whose node was offline when the command was started.
+    """
     planner = _Planner(facts, options, key, accepted, choice.kept)
     decision = planner.decision
     for finding in choice.unusable:
         planner.add_unusable(finding)
     guests = [(needs_after_restore(backup, planner.storages), backup) for backup in choice.backups]
     for needs, backup in sorted(guests, key=lambda pair: (start_rank(pair[0].startup.order), pair[0].vmid)):
-        planner.add(backup, needs)
+        planner.add(backup, needs, (stranded or {}).get(backup.vmid, ""))
     started = {
         guest.link: guest.held_for.taken for guest in decision.guests if guest.start and guest.link and guest.held_for
     }
@@ -154,8 +165,8 @@ class _Planner:
             self.decision.findings.append(finding)
             self.decision.blocked[vmid] = finding
 
-    def add(self, backup: ChosenBackup, needs: Needs) -> None:
-        """Plan one guest, or record why it is excluded."""
+    def add(self, backup: ChosenBackup, needs: Needs, failed_node: str) -> None:
+        """Plan one guest, or record why it is excluded. *failed_node* is the guest's node if that was offline."""
         facts, vmid = self._facts, self._options.as_id or backup.vmid
         existing, is_copy = self._guests.get(vmid), vmid != backup.vmid
         receipts = (f"restored-{vmid}-{self._key}",)
@@ -165,7 +176,10 @@ class _Planner:
         should_start = replace(needs, onboot=needs.onboot or backup.should_run)
         if not is_restored and self._is_excluded(backup, vmid, should_start):
             return
-        start = self._starts(vmid, should_start, existing, is_copy=is_copy)
+        if existing and failed_node and (is_restored or existing.owner_down) and self._follows_last_state(backup, vmid):
+            start = self._starts_as_after_failover(existing, needs, failed_node)
+        else:
+            start = self._starts(vmid, should_start, existing, is_copy=is_copy)
         start &= self._options.source is not None or not self._owning_site(backup)
         detached = originals.detached_disks(backup, None if is_restored else existing)
         awaits_data = start and bool(detached) and self._options.start is not Start.ALL
@@ -315,7 +329,23 @@ class _Planner:
         if policy is Start.ALL or is_copy:
             return policy is Start.ALL
         onboot = needs.onboot or (vmid in self._held and self._held[vmid].onboot)
-        return starts_by_default(existing, self._ha_state(vmid), onboot=onboot)
+        return _starts_at_boot(existing, self._ha_state(vmid), onboot=onboot)
+
+    def _follows_last_state(self, backup: ChosenBackup, vmid: int) -> bool:
+        """Check that nothing but its state before the failure decides whether a failed node's guest starts."""
+        if self._options.start is not Start.AUTO or vmid != backup.vmid or backup.site:
+            return False
+        held = self._held.get(vmid)
+        is_held_for_other_reason = held is not None and (held.by != NAME or bool(held.site))
+        return not is_held_for_other_reason and self._ha_state(vmid) in ("", "ignored")
+
+    def _starts_as_after_failover(self, existing: Guest, restored: Needs, failed_node: str) -> bool:
+        was_running = known_states(self._facts, failed_node).get(existing.vmid)
+        if was_running is None:
+            self.decision.assumed.add(existing.vmid)
+        guest = needs_from_config(existing.vmid, existing.type, existing.conf, {}) if existing.conf else restored
+        is_template = guest.template or restored.template
+        return not is_template and is_wanted_running(DEFAULT_START, guest, was_running, may_be_held=False)
 
     def _with_original(self, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None) -> RestoredGuest:
         volumes = originals.volumes_to_rename(
@@ -405,8 +435,18 @@ class _Planner:
             yield "the HA state becomes started"
 
 
-def starts_by_default(existing: Guest | None, ha_state: str, *, onboot: bool = False) -> bool:
-    """Return whether a restore without ``--start`` starts the guest. *onboot* comes from its backup or its hold."""
+def starts_after_node_failure(facts: ClusterFacts, guest: Guest, ha_state: str) -> bool:
+    """Return whether a restore without ``--start`` would start the guest if its node failed now."""
+    if ha_state not in ("", "ignored") or guest.conf is None:
+        return _starts_at_boot(guest, ha_state, onboot=False)
+    needs = needs_from_config(guest.vmid, guest.type, guest.conf, {})
+    was_running = forecast_states(facts, guest.node).get(guest.vmid)
+    is_held = guest.vmid in hold.held_guests(facts).or_else(())
+    return not needs.template and is_wanted_running(DEFAULT_START, needs, was_running, may_be_held=is_held)
+
+
+def _starts_at_boot(existing: Guest | None, ha_state: str, *, onboot: bool) -> bool:
+    """Return whether HA or ``onboot`` starts the guest. *onboot* comes from its backup or its hold."""
     if ha_state not in ("", "ignored"):
         return ha_state in _RUNNING_STATES
     if existing is None or existing.conf is None:

@@ -17,6 +17,8 @@ DEFAULT_PARALLEL = 2
 class Start(StrEnum):
     """Which of the restored guests are started."""
 
+    AUTO = "auto"
+    """A failed node's guests start as after a failover, and all others as with ``ONBOOT``."""
     ONBOOT = "onboot"
     """The guests that start at boot, or that HA is set to run. Never a copy."""
     ALL = "all"
@@ -49,7 +51,7 @@ class RestoreOptions:
     to: str = ""
     storage: str = ""
     as_id: int | None = None
-    start: Start = Start.ONBOOT
+    start: Start = Start.AUTO
     parallel: int = DEFAULT_PARALLEL
     held: bool = False
     off: tuple[tuple[str, str], ...] = ()
@@ -87,7 +89,7 @@ class RestoreOptions:
             "--to": self.to,
             "--storage": self.storage,
             "--as": str(self.as_id or ""),
-            "--start": "" if self.start is Start.ONBOOT else self.start.value,
+            "--start": "" if self.start is Start.AUTO else self.start.value,
         }
         pairs = [*values.items(), *(("--off", f"{node}={how}") for node, how in self.off)]
         return (str(vmid), *self.source_arguments, *(word for pair in pairs if pair[1] for word in pair))

@@ -94,7 +94,7 @@ _TASK_FIX = (
 _FAILOVER_FIX = (
     pvefleet_step(
         "",
-        "pvefleet guest.failover {lost} --guests {subject} --start all",
+        "pvefleet guest.failover {lost} --guests {subject}",
         condition="To start the guest with its newer data instead",
     ),
 )

@@ -18,6 +18,7 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.backup.takeovers import TAKEOVERS
@@ -28,12 +29,14 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.guests.vmid_rules import VMID_RULES
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.failover.starts import assumption_notes
 from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings import guest_restore
 from pvefleet.findings.catalogue import kinds_in
@@ -75,6 +78,7 @@ class RestoreGuests(Procedure[Premise]):
         choice: the backups, which are listed only once, because that can take minutes.
         key: when the command was started. It is part of the names of receipts, and of everything that is set aside.
         down: the offline nodes that own a selected guest.
+        stranded: each of those guests with its node. A retry needs this, because a restored guest has a new owner.
     """
 
     name: ClassVar[str] = NAME
@@ -97,13 +101,15 @@ class RestoreGuests(Procedure[Premise]):
     key: str
     down: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
+    stranded: tuple[tuple[int, str], ...] = ()
 
     @property
     def reads(self) -> Reads:  # type: ignore[override]
         source, starts = self.options.source, self.options.start is not Start.NONE
         held: Reads = frozenset({HELD_VOLUMES} if self.options.held else ())
         compared = Reads() if self.options.as_id else compare.VOLUME_READS | (Reads() if source else standby.READS)
-        return _READS | held | compared | ({OtherCluster(source.source)} if source and starts else set())
+        last_states: Reads = frozenset({BLACK_BOX, HA} if self.stranded else ())
+        return _READS | held | compared | last_states | ({OtherCluster(source.source)} if source and starts else set())
 
     @property
     def summary(self) -> str:
@@ -190,6 +196,8 @@ class RestoreGuests(Procedure[Premise]):
         lines.append(f"started afterwards: {gates.format_vmids(started) if started else 'no guest'}")
         if held := [guest.vmid for guest in premise.guests if guest.stays_held]:
             lines[-1] += f"; held, without onboot or HA: {gates.format_vmids(held)}"
+        assumed = {guest.vmid: guest.type for guest in premise.guests if guest.start and guest.vmid in decision.assumed}
+        lines += assumption_notes(assumed, self.options.guests, total=len(premise.guests), option="guest.restore ")
         if decision.taken_over:
             lines.append(f"already taken over, and not changed: {notes.describe_taken_over(decision, facts)}")
         if sites := listed(sorted({guest.link.site for guest in premise.guests if guest.link and guest.is_takeover})):
@@ -230,7 +238,9 @@ class RestoreGuests(Procedure[Premise]):
         return {backup.vmid: backup for backup in self.choice.backups}
 
     def _decide(self, facts: ClusterFacts) -> Decision:
-        return decide_restore(facts, self.options, self.choice, key=self.key, accepted=self.accepted)
+        return decide_restore(
+            facts, self.options, self.choice, key=self.key, accepted=self.accepted, stranded=dict(self.stranded)
+        )
 
 
 def _replaces(guest: RestoredGuest) -> bool:

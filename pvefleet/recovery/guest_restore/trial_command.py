@@ -24,7 +24,7 @@ _VOLUME_OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]{3,9})-")
 def restore_test(fleet: Fleet, options: RestoreOptions, agent_timeout: int) -> RunRestoreTests:
     """Return the procedure that tests the backups of the selected guests."""
     inapplicable = {
-        "--start": options.start is not Start.ONBOOT,
+        "--start": options.start not in (Start.AUTO, Start.ONBOOT),
         "--parallel": options.parallel not in (1, DEFAULT_PARALLEL),
         "--off": bool(options.off),
     }
