@@ -27,6 +27,7 @@ class Guest:
         has_running_task: whether a task is running on the guest; None if the owner's tasks were not read.
         owner_down: whether the owner is missing from the membership of every responding node.
         outside: the owner's relation to the cluster if the owner is outside it; None for a guest on a member.
+        config_changed_at: the Unix time at which the configuration was last written or moved; 0 if that is unknown.
     """
 
     vmid: int
@@ -44,6 +45,7 @@ class Guest:
     has_running_task: bool | None
     owner_down: bool
     outside: Standing | None = None
+    config_changed_at: int = 0
 
     @property
     def lock(self) -> str | None:

@@ -27,6 +27,7 @@ from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.placement.target_node import TargetNode, target_node
+from pvefleet.guests.replicas.guest_age import known_since
 from pvefleet.guests.replicas.jobs import quorate_jobs, quorate_view
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.guests.steps.gates import quorate_nodes
@@ -124,7 +125,8 @@ def decide_failover(
     def starts(needed: Needs) -> bool:
         return (all_start or (needed.onboot and not none_starts)) and not site_held_for(facts, needed.vmid)
 
-    terms = PlacementTerms(end, options.most_lost, starts, accepted, assumed)
+    ages = {guest.vmid: known_since(facts, guest) for guest in inventory.guests if guest.node == options.lost}
+    terms = PlacementTerms(end, options.most_lost, starts, accepted, assumed, ages)
     targets = tuple(node for node in candidate_nodes(facts, options) if node.name not in unavailable)
     for place in targets:
         # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.

@@ -29,9 +29,11 @@ from pvefleet.failover.import_steps import end_imports_step, verify_replicas_ste
 from pvefleet.failover.jobs import jobs_to_disable
 from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES, disable_jobs_step, enable_jobs_step
 from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
+from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.placement.target_node import TargetNode
+from pvefleet.guests.replicas.guest_age import known_since
 from pvefleet.guests.replicas.state import identity_doubt, replica_of
 from pvefleet.guests.steps import gates, guest_lanes, guest_state, start_stop
 from pvefleet.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
@@ -121,7 +123,8 @@ def plan_replica_recovery(
             f"this command; first review the data on {target.name}: zfs list -r -t all -o name,written {datasets}"
         )
     is_job_target = any(effective_target(view, job) == target.name for job in own_jobs)
-    doubt = identity_doubt(wanted, copy, target.name, is_job_target=is_job_target, jobs=[job.id for job in own_jobs])
+    job_ids, since = [job.id for job in own_jobs], known_since(facts, guests_by_vmid(facts)[wanted.vmid])
+    doubt = identity_doubt(wanted, copy, target.name, is_job_target=is_job_target, jobs=job_ids, known_since=since)
     going = Relocated(
         vmid=wanted.vmid,
         type=wanted.type,

@@ -7,8 +7,8 @@ that are only assumed to have been running are placed after all others.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import cache
 
 from pvefleet.cluster.replicas.target_only import describe_writes
@@ -36,8 +36,6 @@ from pvefleet.guests.startup import start_rank
 
 _MAX_REPLICA_LAG = 900
 """The default interval of a replication job, in seconds. A greater difference between replicas is no accident."""
-_ABANDONED_REPLICA_AGE = 86400
-"""The age in seconds from which the plan points out that the guest's job may never have updated a replica."""
 _EXCLUDED_BY_TO = "--to selects another node"
 
 
@@ -46,6 +44,7 @@ class PlacementTerms:
     """The inputs for placement: when the guests last wrote, and the seconds that each may lose (None for any).
 
     The *assumed* guests are started although neither ``onboot`` nor a record says that they were running.
+    *known_since* has the time at which each guest certainly existed.
     """
 
     end: LastWriteBounds
@@ -53,6 +52,7 @@ class PlacementTerms:
     starts: Callable[[Needs], bool]
     accepted: Collection[str] = ()
     assumed: Collection[int] = ()
+    known_since: Mapping[int, int] = field(default_factory=dict)
 
 
 def place_guests(guests: Sequence[Needs], places: Sequence[TargetNode], terms: PlacementTerms) -> Decision:
@@ -110,7 +110,7 @@ def _place(
     best = min(offers, key=lambda offer: offer.rank)
     rejected += [_passed_over(offer, best) for offer in found if offer is not best]
     risks = (
-        *_identity_risks(guest, best, found),
+        *_identity_risks(guest, best, found, terms.known_since.get(guest.vmid, 0)),
         *_risks(guest, best, terms),
         *_newer_replica_risks(best, offers),
         *_hidden_replica_risks(guest, places),
@@ -139,7 +139,6 @@ def _place(
         stale=(
             *(outdated_config_notes(guest, best.place.pool) if best.place.pool else ()),
             *_missing_files(guest, best.place),
-            *_reused_vmid_notes(guest, best.copy, terms.end),
         ),
         media=guest.media,
         lost_at_most=_max_data_loss(best.copy, terms.end),
@@ -162,7 +161,7 @@ def _writes(node: TargetNode, datasets: Sequence[str]) -> Iterator[str]:
             yield f"{name} has {describe_writes(written, may_be_harmless=not node.pool.has_changed(name))}"
 
 
-def _identity_risks(guest: Needs, best: _Offer, offers: Sequence[_Offer]) -> Iterator[Risk]:
+def _identity_risks(guest: Needs, best: _Offer, offers: Sequence[_Offer], known_since: int) -> Iterator[Risk]:
     """Yield a risk if the chosen replica may belong to an earlier guest with the same VMID."""
     node = best.place
     # Once the guest's jobs have produced a replica, nothing needs the assumption that their target has changed.
@@ -170,17 +169,10 @@ def _identity_risks(guest: Needs, best: _Offer, offers: Sequence[_Offer]) -> Ite
     jobs = () if has_own_replica else node.cluster_jobs or ()
     # If replication.cfg was not read, no job is known to be missing. That refuses the whole failover instead.
     is_job_target = node.cluster_jobs is None or guest.vmid in node.replicas
-    if why := identity_doubt(guest, best.copy, node.name, is_job_target=is_job_target, jobs=jobs):
+    if why := identity_doubt(
+        guest, best.copy, node.name, is_job_target=is_job_target, jobs=jobs, known_since=known_since
+    ):
         yield Risk(REPLICA_OF_UNKNOWN_GUEST, why)
-
-
-def _reused_vmid_notes(guest: Needs, replica: Replica, end: LastWriteBounds) -> Iterator[str]:
-    """Yield a note for an old replica of a guest whose age is unknown.
-
-    A new job cannot overwrite the replica of an earlier guest. Only the failed node knows whether it ever succeeded.
-    """
-    if not guest.registered and replica.synced_at and end.alive - replica.synced_at > _ABANDONED_REPLICA_AGE:
-        yield f"the replica is more than a day old; if VMID {guest.vmid} was reused since, it has another guest's data"
 
 
 def _hidden_replica_risks(guest: Needs, places: Sequence[TargetNode]) -> Iterator[Risk]:

@@ -28,6 +28,7 @@ from pvefleet.engine.procedure import Confirmation, Procedure, SafetyCritical, T
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import Revert, Step
 from pvefleet.facts.agent.black_box import BLACK_BOX
+from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
@@ -138,6 +139,7 @@ class Failover(Procedure[Premise]):
             BLACK_BOX,
             HELD_GUESTS,
             OWED_STARTS,
+            TASK_HISTORY,
         }
     )
 

@@ -227,6 +227,7 @@ class _Resolver:
             ha_managed=None if self._ha is None else vmid in self._ha,
             has_running_task=self._tasks.has_task(vmid, node, conf),
             owner_down=node in self._down,
+            config_changed_at=copy.file.changed_at if copy else 0,
         )
 
     def _copy(self, vmid: int, pve_node: str, kind: str) -> _ConfigCopy | None:

@@ -11,7 +11,6 @@ from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.failover.decision import Decision
-from pvefleet.failover.findings import failover_row
 from pvefleet.failover.salvage import Salvage
 from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
 from pvefleet.guests.inventory import guest_inventory
@@ -44,6 +43,7 @@ def world_with(text: str, *, replica_age: int, has_job: bool = True) -> World:
     """Return a cluster whose dead node has VM 100, with a replica on pve03."""
     world = make_failover_world()
     world.guest(100, {"pve03": replica_age}, text)
+    world.conf_changed_at[100] = FAILED_AT - replica_age
     if not has_job:
         world.cfg = ""
     return world
@@ -135,12 +135,56 @@ def test_a_job_that_has_a_replica_on_its_target_does_not_explain_one_on_another_
     assert risks(decide(world, to="pve03")) == [REPLICA_OF_UNKNOWN_GUEST]
 
 
-def test_the_plan_points_out_an_old_replica_unless_the_guest_is_known_to_be_older() -> None:
-    (undated,) = decide(world_with("onboot: 1\n", replica_age=3 * DAY)).going
-    (older,) = decide(world_with(registered(4 * DAY), replica_age=3 * DAY)).going
+def reused_vmid_world(text: str, *, replica_age: int, conf_age: int, jobs_age: int) -> World:
+    """Return a cluster with VM 100. The ages of its replica, its file and replication.cfg are those at the failure."""
+    world = world_with(text, replica_age=replica_age)
+    world.conf_changed_at[100] = FAILED_AT - conf_age
+    world.cfg_age = SECONDS_SINCE_FAILURE + jobs_age
+    return world
 
-    assert "if VMID 100 was reused" in failover_row(undated, "pve02").why
-    assert failover_row(older, "pve02").why == ""
+
+@pytest.mark.parametrize("text", ["onboot: 1\n", created(400 * DAY)], ids=["no creation time", "clone or restored VM"])
+@pytest.mark.parametrize(
+    ("replica_age", "conf_age", "jobs_age"),
+    [(60, 59, 58), (3 * DAY, 2 * DAY, HOUR), (3 * DAY, HOUR, 100 * DAY)],
+    ids=["reused at once", "reused after a day", "restored over a guest with a job"],
+)
+def test_the_replica_of_a_job_that_may_never_have_succeeded_needs_an_acceptance(
+    text: str, replica_age: int, conf_age: int, jobs_age: int
+) -> None:
+    world = reused_vmid_world(text, replica_age=replica_age, conf_age=conf_age, jobs_age=jobs_age)
+
+    assert (decide(world).going, risks(decide(world))) == ((), [REPLICA_OF_UNKNOWN_GUEST])
+    assert [guest.target for guest in decide(world, ACCEPTED).going] == ["pve03"]
+
+
+@pytest.mark.parametrize(
+    ("text", "conf_age", "jobs_age"),
+    [
+        ("onboot: 1\n", 600, -60),
+        ("lock: backup\n", 5, 600),
+        (registered(HOUR), 5, -60),
+        (f"parent: old\n\n[old]\n{DISK}snaptime: {FAILED_AT - HOUR}\n", 5, -60),
+    ],
+    ids=["older configuration", "older job", "older uid", "older snapshot"],
+)
+def test_a_guest_that_is_known_to_be_older_than_its_replica_needs_no_acceptance(
+    text: str, conf_age: int, jobs_age: int
+) -> None:
+    world = reused_vmid_world(text, replica_age=600, conf_age=conf_age, jobs_age=jobs_age)
+
+    assert [guest.target for guest in decide(world).going] == ["pve03"]
+
+
+@pytest.mark.parametrize(("conf_age", "is_moved"), [(570, True), (500, False)], ids=["migrated", "replaced afterwards"])
+def test_a_migration_vouches_for_its_replica_until_the_configuration_changes(conf_age: int, is_moved: bool) -> None:
+    world = reused_vmid_world("onboot: 1\n", replica_age=600, conf_age=conf_age, jobs_age=conf_age)
+    upid = f"UPID:pve03:00001000:00002000:{FAILED_AT - 601:08X}:qmigrate:100:root@pam:"
+    world.finished_tasks["pve03"] = [f"{upid} {FAILED_AT - 565:08X} OK"]
+
+    decision = decide_failover(world.facts(*FAILOVER.reads), FailoverOptions("pve02"))
+
+    assert bool(decision.going) is is_moved
 
 
 @pytest.mark.parametrize(("guest_age", "fits"), [(HOUR, False), (2 * DAY, True)])

@@ -181,7 +181,7 @@ def test_drill_names_what_a_restore_would_lack(kind: str, line: str, obstacle: s
 
 def test_drill_reports_the_host_device_of_a_guest_that_the_failover_would_not_start() -> None:
     world = make_failover_world()
-    world.guest(200, {"pve03": 60}, "hostpci0: 0000:01:00.0\n")
+    world.guest(200, {"pve03": 60}, "hostpci0: 0000:01:00.0\nlock: suspended\n")
 
     report = drill_report(world)
 

@@ -55,6 +55,27 @@ def test_failover_does_not_start_a_guest_from_the_replica_of_an_earlier_guest_wi
     assert (site.running_on(920), site.marker(HOME, 920)) == ([HOME], "new guest")
 
 
+def test_failover_does_not_take_an_earlier_replica_for_that_of_a_new_job(site: Site) -> None:
+    site.create_vm(HOME, 920, "previous customer")
+    site.replicate(HOME, "920-0", PARTNER)
+    site.require("replication.delete", "920-0", "--keep", "--yes")
+    site.sh(HOME, "qm stop 920 && qm destroy 920")
+    wait_for_next_second(site)
+    site.create_vm(HOME, 920, "new guest")
+    # Like a container, the guest has no creation time.
+    site.sh(HOME, 'conf=/etc/pve/qemu-server/920.conf; text=$(grep -v ^meta: $conf) && echo "$text" >$conf')
+    site.sh(HOME, f"pvesr create-local-job 920-0 {PARTNER}")
+    scenes.power_off(site.lab, HOME)
+
+    refused = site.pvefleet(*FAILOVER, "--guests", "920", "--plan")
+
+    assert refused.exit_code == 3
+    assert any(
+        found["code"] == "FOV-W-0031" and "ever succeeded" in found["message"] for found in refused.document["findings"]
+    )
+    bring_back(site)
+
+
 def test_failover_names_a_full_disk_on_an_uninvolved_node_and_still_ends_the_pending_import(site: Site) -> None:
     site.create_vm(HOME, 930, "replicated")
     site.replicate(HOME, "930-0", PARTNER)

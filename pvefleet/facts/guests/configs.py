@@ -44,6 +44,7 @@ class ConfigFile:
         node: the cluster name of the node that owns the guest, which is the node whose directory holds the file.
         type: ``qemu`` or ``lxc``.
         conf: the parsed content; None if it could not be parsed, in which case *problem* has the reason and the line.
+        changed_at: the Unix time at which the file was last written or moved; 0 if that is unknown.
     """
 
     node: str
@@ -51,6 +52,7 @@ class ConfigFile:
     vmid: int
     conf: GuestConf | None
     problem: str = ""
+    changed_at: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,7 +260,10 @@ def _pools(text: str) -> tuple[Pool, ...]:
 def _files(stdout: bytes) -> ConfigFiles:
     """Return the files of an answer. Cached, because the speakers of one partition give the same answer."""
     scope, _, contents = _contents(stdout)
-    files = (ConfigFile(content.node, content.type, content.vmid, *_parsed(content.text)) for content in contents)
+    files = (
+        ConfigFile(content.node, content.type, content.vmid, *_parsed(content.text), content.changed_at)
+        for content in contents
+    )
     return ConfigFiles(scope == "everything", tuple(files))
 
 
@@ -303,6 +308,7 @@ class _Content:
     type: str
     vmid: int
     text: bytes
+    changed_at: int
 
 
 @lru_cache(maxsize=4)
@@ -321,7 +327,7 @@ def _contents(stdout: bytes) -> tuple[str, str, tuple[_Content, ...]]:
         # Other names are the temporary files of a write in progress.
         if match := _MEMBER.fullmatch(member.name):
             text = archive[member.offset_data : member.offset_data + member.size]
-            found.append(_Content(match[1], _TYPES[match[2]], int(match[3]), text))
+            found.append(_Content(match[1], _TYPES[match[2]], int(match[3]), text, int(member.mtime)))
     return scope, own_name, tuple(found)
 
 

@@ -128,11 +128,13 @@ def replica_of(guest: Needs, pool: Pool, *, now: float, replication_disabled: bo
     )
 
 
-def identity_doubt(guest: Needs, replica: Replica, node: str, *, is_job_target: bool, jobs: Collection[str]) -> str:
+def identity_doubt(
+    guest: Needs, replica: Replica, node: str, *, is_job_target: bool, jobs: Collection[str], known_since: int
+) -> str:
     """Return why a usable replica on *node* may belong to an earlier guest, or an empty string if nothing suggests so.
 
     A job explains a replica if it replicates to the node, or if it created the replica before its target changed.
-    *jobs* are the IDs of the jobs that may have done the latter.
+    *jobs* are the IDs of the jobs that may have done the latter. The guest certainly existed at *known_since*.
     """
     match = _REPLICATION.fullmatch(replica.snapshot)
     if match is None or replica.synced_at is None:
@@ -143,6 +145,8 @@ def identity_doubt(guest: Needs, replica: Replica, node: str, *, is_job_target: 
         cause = f"it was last updated {span(guest.registered - replica.synced_at)} before this guest was registered"
     elif not is_job_target and match["job"] not in jobs:
         cause = f"the guest has no replication job to {node}"
+    elif replica.synced_at < known_since:
+        cause = "the guest's configuration is newer, and nothing shows that its replication job has ever succeeded"
     else:
         return ""
     return f"the replica on {node} may belong to an earlier guest with VMID {guest.vmid}: {cause}"

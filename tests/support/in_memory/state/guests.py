@@ -7,7 +7,7 @@ import json
 import re
 import tarfile
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from lab.pve import guest_config
@@ -29,14 +29,14 @@ Place = tuple[str, str, int]
 CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 
 
-def archive(files: Iterable[tuple[Place, str]]) -> bytes:
+def archive(files: Iterable[tuple[Place, str]], changed_at: Mapping[int, int] | None = None) -> bytes:
     """Return the compressed tar archive of these guest configuration files, as a node sends it."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w", format=tarfile.GNU_FORMAT) as tar:
         for (node, kind, vmid), text in files:
             content = text.encode()
             member = tarfile.TarInfo(f"nodes/{node}/{CONFIG_DIRECTORIES[kind]}/{vmid}.conf")
-            member.size = len(content)
+            member.size, member.mtime = len(content), (changed_at or {}).get(vmid, 0)
             tar.addfile(member, io.BytesIO(content))
     compressor = zlib.compressobj(1, wbits=31)
     return compressor.compress(packed.getvalue()) + compressor.flush()
@@ -60,6 +60,8 @@ class Guests:
         self.shared = Copy()
         self.own: dict[str, Copy] = {}
         self.user_cfg = ""
+        self.conf_changed_at: dict[int, int] = {}
+        """The Unix time at which each guest's configuration was last written. It is unknown for other guests."""
         self.tasks: dict[str, list[str]] = {}
         """The UPIDs of the running tasks, by node."""
         self.finished_tasks: dict[str, list[str]] = {}
@@ -210,7 +212,12 @@ class Guests:
     def _read_configs(self, name: str, *, everything: bool) -> tuple[int, str | bytes, str]:
         confs = self.copy_of(name).confs
         files = [(place, text) for place, text in sorted(confs.items()) if everything or place[0] == name]
-        return 0, f"{'everything' if everything else 'own'} {name}\n".encode() + (archive(files) if files else b""), ""
+        return (
+            0,
+            f"{'everything' if everything else 'own'} {name}\n".encode()
+            + (archive(files, self.conf_changed_at) if files else b""),
+            "",
+        )
 
     def _guest_configs(self, node: WorldNode) -> tuple[int, str | bytes, str]:
         is_standalone = node.corosync == "absent" and node.name in self.own
