@@ -37,7 +37,7 @@ class SafetyCritical(str):
 
 @dataclass(frozen=True, slots=True)
 class Confirmation:
-    """The *text* that the operator must type, and the *older* texts that scripts for earlier releases still pass."""
+    """The *text* that the operator must type. Scripts may pass an *older* text, or one that consents to more."""
 
     text: str = ""
     older: tuple[str, ...] = ()

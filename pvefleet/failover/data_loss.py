@@ -2,28 +2,41 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
+from pvefleet.core.formatting import span
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.steps.downtime import data_loss_line, impact_line
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 
 _INCONSISTENT = "disks may be inconsistent after an interrupted rollback"
+_HOUR, _DAY, _YEAR = 3600, 86400, 365 * 86400
+_LIMITS = (*(hours * _HOUR for hours in (2, 4, 8, 12)), *(days * _DAY for days in (1, 2, 4, 7, 14, 30, 90, 365)))
 
 
-def accepted_loss(guests: Sequence[Relocated]) -> str:
-    """Return the end of a failover's confirmation text.
+def accepted_losses(guests: Sequence[Relocated], seconds: int, *, rpo: float | None, lower_bound: bool) -> list[str]:
+    """Return the ends of the texts that confirm a loss of up to *seconds*. The plan asks for the first.
 
-    The text has no number that depends on the time of the failure, so it can be written into a script in advance. The
-    three cases differ, so that consent to a smaller risk never confirms a greater one.
+    Every text has a limit, so one that a script passes never confirms a greater loss than its author has chosen. The
+    limits are coarse, so that the text of a plan is still valid for the run.
     """
-    if any(guest.lost is None for guest in guests):
-        return "accept unknown data loss"
-    may_lose_data = any(guest.moment is not None or guest.needs_rollback for guest in guests)
-    return "accept data loss" if may_lose_data else "lose 0 s"
+    is_unknown = any(guest.lost is None for guest in guests)
+    older = _accepted_loss_of_0_2(guests, lower_bound=lower_bound)
+    if not (is_unknown or any(guest.moment is not None or guest.needs_rollback for guest in guests)):
+        return ["lose 0 s", older]
+    plain = "accept unknown data loss" if is_unknown else "accept data loss"
+    limits = [limit for limit in _LIMITS if limit >= seconds] or [math.ceil(seconds / _YEAR) * _YEAR]
+    limited = [f"{plain} {'and' if is_unknown else 'of'} up to {span(limit)}" for limit in limits]
+    return [plain, older, *limited] if seconds <= max(_HOUR, rpo or 0) else limited
 
 
-def accepted_loss_of_0_2(guests: Sequence[Relocated], *, lower_bound: bool) -> str:
+def worst_seconds(guests: Sequence[Relocated], last_write: int) -> int:
+    """Return the greatest loss that can be calculated, if the guests kept writing until *last_write*."""
+    return max([0, *(last_write - guest.moment for guest in guests if guest.moment is not None)])
+
+
+def _accepted_loss_of_0_2(guests: Sequence[Relocated], *, lower_bound: bool) -> str:
     """Return the end of the text that release 0.2.0 asked for. It only matches a plan with exactly this loss."""
     losses = [guest.lost for guest in guests if guest.lost is not None]
     if len(losses) < len(guests):

@@ -90,6 +90,7 @@ class Premise:
         given_up: the released resources that are in the HA state ``error``.
         owed: the moved guests that were or may have been running. None if the run does not record the failover.
         without_replica: the guests that stay because they have no replica.
+        max_loss: the seconds of writes that a guest loses in the worst case.
     """
 
     through: str
@@ -104,6 +105,7 @@ class Premise:
     given_up: tuple[ResourceInError, ...] = ()
     owed: tuple[int, ...] | None = field(default=None, compare=False)
     without_replica: tuple[int, ...] = field(default=(), compare=False)
+    max_loss: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,12 +171,15 @@ class Failover(Procedure[Premise]):
         return ", ".join(off_statement(node) for node, _ in self.off) or self.wish.lost
 
     def confirmation(self, premise: Premise | None) -> Confirmation:
-        """Name the node, and whether data is lost. The text of release 0.2.0 also had the seconds of data loss."""
+        """Name the node, and the limit of the data loss."""
         if premise is None:
             return Confirmation(self.node_confirmation)
         lower_bound = any(map(self._loss_is_lower_bound, premise.going))
-        older = f"{self.node_confirmation}, {data_loss.accepted_loss_of_0_2(premise.going, lower_bound=lower_bound)}"
-        return Confirmation(f"{self.node_confirmation}, {data_loss.accepted_loss(premise.going)}", (older,))
+        losses = data_loss.accepted_losses(
+            premise.going, premise.max_loss, rpo=self.wish.most_lost, lower_bound=lower_bound
+        )
+        text, *others = (f"{self.node_confirmation}, {loss}" for loss in losses)
+        return Confirmation(text, tuple(others))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return which guests run afterwards, which stay down, and the worst-case data loss."""
@@ -231,6 +236,7 @@ class Failover(Procedure[Premise]):
             given_up=release_guests.resources_in_error(facts, sids=[guest.ha for guest in going if guest.ha]),
             owed=rescue.owed_a_start(facts, self.wish.lost, [guest.vmid for guest in going]),
             without_replica=decision.without_replica,
+            max_loss=data_loss.worst_seconds(going, last_possible_write(facts, self.wish)),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

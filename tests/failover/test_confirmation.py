@@ -16,7 +16,9 @@ from pvefleet.findings.failover import REPLICA_DATED_AFTER_FAILURE
 from pvefleet.fleet.environment import Environment
 from tests.support.failover_stage import stage_with_dead_node
 from tests.support.failover_world import make_failover_world
+from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.replication import DAY, HOUR
 from tests.support.scenarios.failover import FAILOVER, make_failover_stage, plan_failover
 
 
@@ -41,13 +43,61 @@ def is_confirmed_by(plan: Planned, text: str) -> bool:
 
 
 @pytest.mark.parametrize("age", [4, 208])
-def test_the_confirmation_does_not_depend_on_the_age_of_the_replica(tmp_path: Path, age: int) -> None:
+def test_the_confirmation_does_not_depend_on_the_age_of_a_recent_replica(tmp_path: Path, age: int) -> None:
     world = make_failover_world()
     world.guest(100, {"pve03": age})
 
     report = plan_failover(stage_with_dead_node(tmp_path / "stage", world).process("one")).report
 
     assert report.confirmation == "pve02 is off, accept data loss"
+
+
+def plan_with_loss(directory: Path, seconds: int, *, rpo: float | None = None, down_for: int = 600) -> Planned:
+    """Plan the failover of a VM whose worst-case loss is *seconds*, and whose node left *down_for* seconds ago."""
+    world = make_failover_world()
+    world.changed_at, world.ha.lrm_ages["pve02"] = int(NOW) - down_for, down_for
+    world.guest(100, {"pve03": seconds - down_for})
+    world.conf_changed_at[100] = int(NOW) - seconds
+    failover = replace(FAILOVER, wish=replace(FAILOVER.wish, most_lost=rpo))
+    return plan_failover(stage_with_dead_node(directory, world).process("one"), failover)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "rpo", "end"),
+    [
+        (HOUR, None, ""),
+        (HOUR + 1, None, " of up to 2h"),
+        (20 * HOUR, None, " of up to 1d"),
+        (20 * HOUR, DAY, ""),
+        (31 * DAY, None, " of up to 90d"),
+        (400 * DAY, None, " of up to 730d"),
+    ],
+)
+def test_the_confirmation_names_a_limit_if_the_loss_exceeds_an_hour_and_the_rpo(
+    tmp_path: Path, seconds: int, rpo: float | None, end: str
+) -> None:
+    assert plan_with_loss(tmp_path, seconds, rpo=rpo).report.confirmation == f"pve02 is off, accept data loss{end}"
+
+
+@pytest.mark.parametrize("down_for", [600, 3 * HOUR - 60], ids=["old replica", "long isolation"])
+def test_a_fixed_confirmation_text_accepts_no_loss_beyond_its_limit(tmp_path: Path, down_for: int) -> None:
+    plan = plan_with_loss(tmp_path, 3 * HOUR, down_for=down_for)
+    ends = ("", " of up to 2h", " of up to 4h", " of up to 7d")
+
+    accepted = [is_confirmed_by(plan, f"pve02 is off, accept data loss{end}") for end in ends]
+
+    assert accepted == [False, False, True, True]
+
+
+def test_the_unknown_loss_of_one_guest_does_not_cover_a_large_loss_of_another(stage: Stage) -> None:
+    stage.world.guest(103, {"pve03": -40})
+    stage.world.guest(104, {"pve03": 5 * HOUR})
+    stage.world.ha.lrm_statuses.pop("pve02")
+
+    plan = plan_failover(stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "test VM"))
+
+    assert plan.report.confirmation == "pve02 is off, accept unknown data loss and up to 8h"
+    assert not is_confirmed_by(plan, "pve02 is off, accept unknown data loss")
 
 
 def test_the_failover_impact_shows_the_upper_bound_of_the_data_loss(stage: Stage) -> None:
