@@ -92,7 +92,7 @@ def start_notes(
         yield f"no black box record of {lost} was read; using onboot instead"
     if policy is StartPolicy.UNLESS_STOPPED:
         assumed = [guest for guest in guests if guest.start and not guest.ha and guest.vmid not in states]
-        yield from assumption_notes({guest.vmid: guest.type for guest in assumed}, selector, total=len(guests))
+        yield from _assumption_notes(assumed, selector, is_only_guest=len(guests) == 1)
     by_reason: dict[str, list[Relocated]] = {}
     for guest in guests:
         if not guest.start:
@@ -104,22 +104,22 @@ def start_notes(
         yield f"to start {'it' if len(later) == 1 else 'them'} afterwards: {command}"
 
 
-def assumption_notes(
-    assumed: Mapping[int, str], selector: str, *, total: int, option: str = "--guests "
-) -> Iterator[str]:
-    """Yield every guest that is started although its last state is unknown, and how to prevent that.
+def assumption_line(assumed: Mapping[int, str]) -> str:
+    """Name every guest that is started although its last state is unknown. *assumed* has their types by VMID."""
+    labels = [f"{TYPE_LABELS[kind]} {vmid}" for vmid, kind in sorted(assumed.items())]
+    return f"assumed to have been running (no black box record): {listed(labels, limit=len(labels))}"
 
-    *assumed* has the types of those guests by VMID. The plan has *total* guests, and *option* precedes its *selector*.
-    """
+
+def _assumption_notes(assumed: Sequence[Relocated], selector: str, *, is_only_guest: bool) -> Iterator[str]:
+    """Yield the guests that are assumed to have been running, and how to prevent their start."""
     if not assumed:
         return
-    labels = [f"{TYPE_LABELS[kind]} {vmid}" for vmid, kind in sorted(assumed.items())]
-    yield f"assumed to have been running (no black box record): {listed(labels, limit=len(labels))}"
-    if total == 1:
+    yield assumption_line({guest.vmid: guest.type for guest in assumed})
+    if is_only_guest:
         yield f"if it was stopped on purpose, use --start {StartPolicy.NONE}"
     else:
-        example = shlex.quote(f"{selector},-{min(assumed)}")
-        yield f"exclude any that was stopped on purpose, as in {option}{example}"
+        example = shlex.quote(f"{selector},-{min(guest.vmid for guest in assumed)}")
+        yield f"exclude any that was stopped on purpose, as in --guests {example}"
 
 
 def _why_not_started(facts: ClusterFacts, policy: StartPolicy, guest: Relocated, was_running: bool | None) -> str:

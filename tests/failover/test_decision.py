@@ -8,7 +8,14 @@ from typing import Any
 import pytest
 
 from pvefleet.core.program import PROGRAM
-from pvefleet.failover.decide import FailoverOptions, StartPolicy, candidate_nodes, decide_failover, left_membership_at
+from pvefleet.failover.decide import (
+    FailoverOptions,
+    StartPolicy,
+    candidate_nodes,
+    decide_default_failover,
+    decide_failover,
+    left_membership_at,
+)
 from pvefleet.failover.decision import Decision
 from pvefleet.failover.findings import failover_findings, failover_row
 from pvefleet.failover.jobs import is_quorum_forced, jobs_to_disable
@@ -175,6 +182,18 @@ def test_failover_reserves_memory_for_the_guests_that_ha_recovers(world: World) 
     world.ha.manager = {"master_node": "pve01", "node_status": {}, "service_status": {}}
 
     assert reasons_to_stay(decide(world))[100].startswith("not enough capacity on pve03")
+
+
+def test_a_guest_that_is_only_assumed_to_have_run_takes_no_memory_from_an_onboot_guest(world: World) -> None:
+    free = {node.name: node.memory for node in candidate_nodes(failover_facts(world), FailoverOptions("pve02"))}
+    memory = f"memory: {int(free['pve03'] / 2**20) - 1}\n"
+    world.guest(100, {"pve03": 1}, memory)
+    world.guest(101, {"pve03": 1}, f"onboot: 1\n{memory}")
+
+    decision = decide_default_failover(failover_facts(world), "pve02")
+
+    assert [(guest.vmid, guest.start) for guest in decision.going] == [(101, True)]
+    assert reasons_to_stay(decision)[100].startswith("not enough capacity on pve03")
 
 
 def test_the_start_policy_selects_onboot_all_or_no_guests_after_a_failover(world: World) -> None:

@@ -252,7 +252,7 @@ OBSTACLES: list[tuple[Any, Callable[[Stage], object], ChangePower, str, str]] = 
         lambda stage: stage.world.kill("pve01"),
         StartGuests("100"),
         "GST-E-0040",
-        "failover pve01 --start unless-stopped",
+        "failover pve01",
     ),
     (stage_with_stopped_guests, lose_quorum, StartGuests("100"), "GST-E-0041", "cluster.expected 1"),
     (stage_with_stopped_guests, split, StartGuests("100"), "GST-E-0041", "cluster.status"),

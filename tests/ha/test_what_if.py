@@ -38,7 +38,7 @@ def test_what_if_a_node_is_lost_recovers_ha_guests_but_not_non_ha_guests() -> No
         102: (OutcomeKind.LEFT, None),
         103: (OutcomeKind.STAYS, "pve02"),
     }
-    assert report.guests[2].why == "fail over to pve02 with fab guest.failover pve01, then start the guest"
+    assert report.guests[2].why == "fail over to pve02 with fab guest.failover pve01"
     assert report.exit_code is ExitCode.OK
     assert "ignores memory" in report.estimate[1]
 

@@ -166,7 +166,7 @@ class DeadNode(MemoryBackend):
     def _fail_home(self) -> None:
         world = self.model
         summaries = black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))
-        self._black_box = "".join(summary.line for summary in summaries if summary.node == self.home)
+        self.black_box = "".join(summary.line for summary in summaries if summary.node == self.home)
         self.replicated = {vmid: self._writes(vmid, SURVIVOR) for vmid in GUESTS}
         self.written = {vmid: self._writes(vmid, self.home) for vmid in GUESTS}
         assert all(self.written.values())
@@ -185,7 +185,7 @@ class DeadNode(MemoryBackend):
             for node in self.model.nodes.values():
                 node.outputs |= {
                     "agent": (0, f"{VERSION} {int(self.stage.now)}\n", ""),
-                    "last-seen": (0, self._black_box, ""),
+                    "last-seen": (0, self.black_box, ""),
                 }
         if self.setup.changes_workstation:
             self.environment.variables["PVEFLEET_STATE"] = str(self.directory / f"state-{self.stage.now}")

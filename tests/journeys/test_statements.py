@@ -142,8 +142,8 @@ def test_the_statement_for_the_expected_votes_of_two_nodes_serves_the_failover(t
 
 def test_guest_start_needs_no_statement_after_a_failover_that_left_the_guests_stopped(tmp_path):
     site = Site(tmp_path, Setup(has_agent=True, changes_workstation=True))
-    _, text = site.type("pvefleet guest.failover pve03", STATED)
-    assert "moved but not started (onboot is not set; --start unless-stopped includes such guests)" in text
+    _, text = site.type("pvefleet guest.failover pve03 --start onboot", STATED)
+    assert "moved but not started (onboot is not set)" in text
     assert site.last_line == f"next: {PROGRAM} guest.start 104,105"
 
     site.type("pvefleet guest.start 104,105", {"Start 2 guests": "y"})

@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from pvefleet.core.fingerprint import ClusterFingerprint
+from pvefleet.core.release import VERSION
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.findings.drill import RPO_EXCEEDED, RPO_EXCEEDED_TWICE
@@ -20,8 +21,9 @@ from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
 from tests.support.failover_stage import stage_with_dead_node
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, failover_facts, make_failover_world
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.backups import listing_with
-from tests.support.in_memory.world import World
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.runbooks import with_a_dead_node
 from tests.support.scenarios.failover import FAILOVER, plan_failover
 
@@ -189,6 +191,18 @@ def test_drill_reports_the_host_device_of_a_guest_that_the_failover_would_not_st
         (False, "hostpci0 is a passed-through host device")
     ]
     assert drill_findings(report) == {("DRL-W-0004", "200")}
+
+
+@pytest.mark.parametrize("has_agent", [False, True])
+def test_drill_predicts_the_start_of_a_stopped_guest_unless_the_agent_records_its_state(has_agent: bool) -> None:
+    world = make_storage_world(3)
+    for vmid in (200, 201):
+        world.guest(vmid, {"pve03": 60}, "memory: 512\n")
+    world["pve02"].vms[201] = "stopped"
+    if has_agent:
+        world["pve02"].overrides["agent"] = (0, f"{VERSION} {int(NOW)}\n", "")
+
+    assert [row.start for row in drill_report(world).guests] == [True, not has_agent]
 
 
 def random_world(random: Random) -> World:

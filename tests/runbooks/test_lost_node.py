@@ -141,18 +141,18 @@ def test_lost_node_runbook_starts_guests_recorded_as_running_and_asks_about_unre
 
 
 @pytest.mark.slow
-def test_lost_node_runbook_asks_before_starting_each_guest_that_may_have_been_running() -> None:
+def test_lost_node_runbook_with_start_onboot_asks_before_starting_each_guest_that_may_have_been_running() -> None:
     world = make_failover_world()
     for vmid, option in ((200, "onboot: 1\n"), (201, "name: db\n"), (202, "name: old\n")):
         world.guest(vmid, {"pve03": 60}, option)
     record_in_black_box(world, LastGuest(202, "old", "stopped", ()))
 
-    (start,) = (step for step in steps(world) if step.ask)
-    (repair,) = (step for step in steps(world) if step.title.startswith("Repair"))
+    (start,) = (step for step in steps(world, "start=onboot") if step.ask)
+    (repair,) = (step for step in steps(world, "start=onboot") if step.title.startswith("Repair"))
 
     assert str(start.native[0]) == "pve03# qm start 201"
     assert "off, unless you started them: 201, 202." in repair.prose[0]
-    assert not [step for step in steps(world, "start=all") if step.ask]
+    assert not [step for step in (*steps(world), *steps(world, "start=all")) if step.ask]
 
 
 def test_lost_node_runbook_verifies_after_the_failback_that_each_guest_config_is_back_on_the_node() -> None:

@@ -48,7 +48,7 @@ def cluster_without_onboot(directory: Path, *, is_ha: bool = False) -> RunbookPl
 
 def follow_runbook(player: RunbookPlayer) -> list[str]:
     """Run the runbook to its end. Return its changes, and the pauses to unplug, to type "is off" and to repair."""
-    events, screen = list[str](), player.type("runbook.run lost-node --set node=pve02 --set start=unless-stopped --yes")
+    events, screen = list[str](), player.type("runbook.run lost-node --set node=pve02 --yes")
     for _ in range(5):
         events += (task for line in player.started if (task := line.split()[0]) not in ("cluster.status", *events[-1:]))
         player.started.clear()

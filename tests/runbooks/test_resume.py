@@ -243,6 +243,20 @@ def test_lost_node_of_release_0_5_is_closed_before_the_failover_if_the_node_has_
     assert player.model.running_on[920] == "pve02"
 
 
+@pytest.mark.parametrize(("is_of_0_6", "option"), [(False, ""), (True, " --start onboot")])
+def test_a_resumed_runbook_keeps_the_default_start_of_its_release(player, is_of_0_6: bool, option: str) -> None:
+    player.lose("pve02")
+    start_own_runbook(player, "## a\n```sh\npvefleet guest.failover pve02\n```\n")
+    for path in player.directory.rglob(f"{player.runbook_run.header.id}/header") if is_of_0_6 else ():
+        header = read_header(path.read_text())
+        path.write_text(f"{replace(header, options=json.dumps({'name': 'own', 'set': {}})).line}\n")
+    player.started.clear()
+
+    resume(player)
+
+    assert [line.partition(" --yes")[0] for line in player.started] == [f"guest.failover pve02{option}"]
+
+
 def test_a_peer_without_corosync_does_not_count_as_the_end_of_the_outage(player: RunbookPlayer) -> None:
     player.lose("pve02")
     paused = player.type(LOST_NODE)

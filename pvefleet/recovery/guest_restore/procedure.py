@@ -36,7 +36,7 @@ from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.failover.starts import assumption_notes
+from pvefleet.failover.starts import assumption_line
 from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings import guest_restore
 from pvefleet.findings.catalogue import kinds_in
@@ -197,7 +197,8 @@ class RestoreGuests(Procedure[Premise]):
         if held := [guest.vmid for guest in premise.guests if guest.stays_held]:
             lines[-1] += f"; held, without onboot or HA: {gates.format_vmids(held)}"
         assumed = {guest.vmid: guest.type for guest in premise.guests if guest.start and guest.vmid in decision.assumed}
-        lines += assumption_notes(assumed, self.options.guests, total=len(premise.guests), option="guest.restore ")
+        if assumed:
+            lines += [assumption_line(assumed), "restore a guest that was stopped on purpose with --start none"]
         if decision.taken_over:
             lines.append(f"already taken over, and not changed: {notes.describe_taken_over(decision, facts)}")
         if sites := listed(sorted({guest.link.site for guest in premise.guests if guest.link and guest.is_takeover})):
