@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.core.errors import UsageError
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
@@ -31,7 +32,7 @@ def run_what_if(fleet: Fleet, *, lost: str, drain: str, rule: str, request: Rule
     elif request != RuleRequest():
         raise UsageError("rule options require --add-rule", hint="pass --add-rule NAME, or omit the rule options")
     scenario = Scenario(_split_names(lost), _split_names(drain), rule, request)
-    facts = fleet.facts(*_READS, *((REPLICATION, ZFS) if lost else (REPLICATION_CONFIG,)))
+    facts = fleet.facts(*_READS, *((REPLICATION, ZFS, BLACK_BOX) if lost else (REPLICATION_CONFIG,)))
     return simulate_scenario(facts, scenario, forecast_failover)
 
 

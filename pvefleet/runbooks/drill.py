@@ -23,6 +23,7 @@ from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import duration, span
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.backup.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -68,7 +69,7 @@ from pvefleet.runbooks.values import nodes_with_unread_pools, pool_failures
 from pvefleet.storage.types import is_sharing_unknown
 
 DRILL_SECTIONS = (
-    *(GUESTS, GUEST_CONFIGS, REPLICATION, HA),
+    *(GUESTS, GUEST_CONFIGS, REPLICATION, HA, BLACK_BOX),
     *(ZFS, ROOM, BACKUPS, RESTORE_TESTS, TRANSFER_NETWORKS, NEIGHBORS),
 )
 

@@ -254,7 +254,7 @@ def test_a_resumed_runbook_keeps_the_default_start_of_its_release(player, is_of_
 
     resume(player)
 
-    assert [line.partition(" --yes")[0] for line in player.started] == [f"guest.failover pve02{option}"]
+    assert [line.replace(" --yes", "") for line in player.started] == [f"guest.failover pve02{option}"]
 
 
 def test_a_peer_without_corosync_does_not_count_as_the_end_of_the_outage(player: RunbookPlayer) -> None:
