@@ -12,6 +12,7 @@ from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.core.release import VERSION
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.decide import FailoverOptions, decide_failover
+from pvefleet.failover.starts import DEFAULT_START
 from pvefleet.findings.drill import RPO_EXCEEDED, RPO_EXCEEDED_TWICE
 from pvefleet.findings.failover import DATA_LOSS_EXCEEDS_RPO
 from pvefleet.fleet.environment import Environment
@@ -227,7 +228,9 @@ def random_world(random: Random) -> World:
 def test_drill_and_failover_agree_on_the_target_start_loss_and_risks_of_every_guest(seed: int, tmp_path: Path) -> None:
     world, rpo = random_world(Random(seed)), 1800 if seed % 2 else None
     drill = predict_recovery(world.facts(*DRILL_SECTIONS), "pve02", Objectives(rpo), {})
-    failover = replace(FAILOVER, wish=FailoverOptions("pve02", most_lost=rpo, died=world.changed_at))
+    failover = replace(
+        FAILOVER, wish=FailoverOptions("pve02", start=DEFAULT_START, most_lost=rpo, died=world.changed_at)
+    )
     process = stage_with_dead_node(tmp_path, world).process("one")
 
     # The drill reports an exceeded RPO as a finding, and then shows the failover with that risk accepted.

@@ -68,7 +68,7 @@ def follow_runbook(player: RunbookPlayer) -> list[str]:
     raise AssertionError(f"the runbook does not end\n{player}")
 
 
-STARTED = typed(f"{FAIL_OVER} --start all")
+STARTED, NOT_STARTED = typed(FAIL_OVER), typed(f"{FAIL_OVER} --start onboot")
 PROTECTED_HA = (
     wait_for_ha,
     typed("ha.set 920,921 --failback no --yes"),
@@ -76,10 +76,10 @@ PROTECTED_HA = (
 )
 STAGES: dict[str, tuple[tuple[Act, ...], list[str]]] = {
     "down": ((), ["unplug", "guest.failover", "is off", "guest.failover", "repair", *WAY_BACK]),
-    "failed over": ((typed(FAIL_OVER),), ["guest.start", "replication.disable", "repair", *WAY_BACK]),
+    "failed over": ((NOT_STARTED,), ["guest.start", "replication.disable", "repair", *WAY_BACK]),
     "failed over and running": ((STARTED,), ["replication.disable", "repair", *WAY_BACK]),
     "half failed over": (
-        (typed(f"{FAIL_OVER} --guests 920"),),
+        (typed(f"{FAIL_OVER} --guests 920 --start onboot"),),
         [
             "unplug",
             "guest.failover",
@@ -95,11 +95,11 @@ STAGES: dict[str, tuple[tuple[Act, ...], list[str]]] = {
         (move_by_hand,),
         ["unplug", "guest.start", "is off", "guest.start", "replication.disable", "repair", *WAY_BACK],
     ),
-    "back before the start": ((typed(FAIL_OVER), boot), ["guest.start", *WAY_BACK]),
+    "back before the start": ((NOT_STARTED, boot), ["guest.start", *WAY_BACK]),
     "back": ((STARTED, boot), WAY_BACK),
     "saved": ((STARTED, boot, typed("guest.salvage pve02 --yes")), ["guest.failback"]),
     "saved before the start": (
-        (typed(FAIL_OVER), boot, typed("guest.salvage pve02 --yes")),
+        (NOT_STARTED, boot, typed("guest.salvage pve02 --yes")),
         ["guest.start", *WAY_BACK],
     ),
     "HA has recovered": (
@@ -153,14 +153,14 @@ def test_lost_node_does_not_start_a_guest_that_was_moved_by_hand_while_its_node_
 
 
 @pytest.mark.parametrize(("answer", "running"), [("yes", set(GUESTS)), ("no", set())])
-def test_lost_node_asks_by_default_before_it_starts_moved_guests_without_onboot(
+def test_lost_node_with_start_onboot_asks_before_it_starts_moved_guests_without_onboot(
     answer: str, running: set[int], tmp_path: Path
 ) -> None:
     player = cluster_without_onboot(tmp_path)
     player.lose("pve02")
-    typed(FAIL_OVER)(player)
+    NOT_STARTED(player)
 
-    player.type("runbook.run lost-node --yes")
+    player.type("runbook.run lost-node --set start=onboot --yes")
     phases = player.phases()
     number = list(phases).index("Start the guests that were already moved") + 1
     assert (list(phases.values())[number - 1], player.model.running_on.keys() & GUESTS) == ("paused", set())
