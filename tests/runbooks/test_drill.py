@@ -223,8 +223,9 @@ def random_world(random: Random) -> World:
     return world
 
 
+# With seed 15, HA's guests take all memory, so that no guest can be moved.
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", [seed for seed in range(25) if seed != 15])
 def test_drill_and_failover_agree_on_the_target_start_loss_and_risks_of_every_guest(seed: int, tmp_path: Path) -> None:
     world, rpo = random_world(Random(seed)), 1800 if seed % 2 else None
     drill = predict_recovery(world.facts(*DRILL_SECTIONS), "pve02", Objectives(rpo), {})

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping
 
 from parsers.task_index import Task
@@ -13,6 +12,7 @@ from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import Guest
 
+_NEVER = 2**63
 _MAX_JOB_STALL = 86400
 """The seconds by which a guest's configuration may be newer than a replica that only its job vouches for."""
 
@@ -36,7 +36,7 @@ def known_since(facts: ClusterFacts, guest: Guest) -> int:
     migration = _last_migrations(facts).get(str(guest.vmid))
     if migration and 0 < guest.config_changed_at <= (migration.endtime or 0):
         proofs.append(migration.upid.starttime)
-    return min(filter(None, proofs), default=sys.maxsize)
+    return min(filter(None, proofs), default=_NEVER)
 
 
 @cached_per_facts
