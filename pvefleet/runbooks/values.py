@@ -26,6 +26,7 @@ from pvefleet.failover.decide import decide_default_failover
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
+from pvefleet.guests.owed import held_guests
 from pvefleet.guests.rescue import moved_guests
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startup_of
 from pvefleet.guests.steps import import_commands
@@ -136,7 +137,7 @@ class GuestValue:
     onboot: bool = False
     ha: bool = False
     stopped: bool = False
-    """True if the guest's node or the black box shows that the guest was not running. False if that is unknown."""
+    """True if its node or the black box shows that the guest was not running, or if it is held or hibernated."""
     was_running: bool = False
     """True if the guest's node or the black box shows that the guest was running. If neither knows, ``onboot``."""
     rescue_stage: str = ""
@@ -383,6 +384,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
     resources = ha.resources.or_else({})
     remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
     storages = replication_view(facts).storages.or_else({})
+    held = held_guests(facts).or_else({})
     values: dict[int, GuestValue] = {}
     for guest in (guest for guest in guest_inventory(facts).guests if guest.node in nodes and guest.outside is None):
         resource, conf = resources.get(sid_of(guest)), guest.conf
@@ -405,7 +407,8 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
         if conf is not None:
             guest_needs = needs_from_config(guest.vmid, guest.type, conf, storages)
             value.onboot, value.datasets = guest_needs.onboot, tuple(disk.dataset for disk in guest_needs.disks)
-            value.stopped |= guest_needs.template
+            is_kept_off = guest.vmid in held or guest_needs.lock == "suspended"
+            value.stopped |= guest_needs.template or (is_kept_off and not (value.running or value.onboot))
             startup = startup_of(conf)
             value.startup_rank = start_rank(startup.order)
             value.shutdown_timeout = startup.shutdown_timeout

@@ -155,6 +155,16 @@ def test_lost_node_runbook_with_start_onboot_asks_before_starting_each_guest_tha
     assert not [step for step in (*steps(world), *steps(world, "start=all")) if step.ask]
 
 
+def test_the_native_commands_of_lost_node_start_what_the_failover_starts() -> None:
+    world = make_failover_world()
+    for vmid, option in ((200, "name: db\n"), (201, "lock: suspended\n")):
+        world.guest(vmid, {"pve03": 60}, option)
+
+    (move,) = (step for step in steps(world) if step.title.startswith("Move the non-HA guests to other"))
+
+    assert [str(line) for line in move.native if " start " in str(line)] == ["pve03# qm start 200"]
+
+
 def test_lost_node_runbook_verifies_after_the_failback_that_each_guest_config_is_back_on_the_node() -> None:
     world = make_failover_world()
     world.guest(200, {"pve03": 60})
