@@ -185,14 +185,34 @@ def disable_command(jobs: Iterable[str]) -> str:
     return f"{PROGRAM} replication.disable {','.join(jobs)}"
 
 
+def _disable_steps(guests: Sequence[DisplacedGuest]) -> Fix:
+    jobs = [guest.job.id for guest in guests if not guest.job.disabled]
+    text = f"Disable job {jobs[0]}" if len(jobs) == 1 else "Disable the jobs"
+    return (pvefleet_step(text, disable_command(jobs)),) if jobs else ()
+
+
+def _failback_steps(facts: ClusterFacts, guests: Sequence[DisplacedGuest]) -> Iterator[NextStep]:
+    ha, vmids = build_ha_model(facts), {guest.job.guest for guest in guests if guest.fails_back}
+    resources = [resource for resource in ha.resources.value.values() if resource.vmid in vmids]
+    groups = sorted({resource.group or "" for resource in resources if failback_group(ha, resource)})
+    commands = [f"ha.set-group {quote(group)}" for group in groups]
+    if others := [str(resource.vmid) for resource in resources if not failback_group(ha, resource)]:
+        commands.append(f"ha.set {','.join(others)}")
+    for command in commands:
+        yield pvefleet_step("Turn HA failback off until the data is salvaged", f"{PROGRAM} {command} --failback no")
+
+
+def _owns_guests(facts: ClusterFacts, node: str) -> bool:
+    return facts.node(node).pve_name in _jobs_and_owners(facts)[1].values()
+
+
 def _step_without_runbook(guests: Sequence[DisplacedGuest]) -> NextStep | None:
     """Return the next step that protects the data of *guests*; None if only the runbook can, because HA would move one.
 
     An enabled job is disabled whether or not it is running, so that the advice does not change with each retry.
     """
     if any(not (guest.job.disabled or guest.moved_by_ha) for guest in guests):
-        jobs = [guest.job.id for guest in guests if not guest.job.disabled]
-        return pvefleet_step(f"Disable job {jobs[0]}" if len(jobs) == 1 else "Disable the jobs", disable_command(jobs))
+        return _disable_steps(guests)[0]
     return None if any(guest.moved_by_ha for guest in guests) else _WAIT_FOR_RUN
 
 
@@ -206,6 +226,9 @@ def protection_fix(facts: ClusterFacts, node: str) -> Fix:
     guests = endangered_by_power_on(facts).get(node, ())
     if not any(guest.confirmed for guest in guests):
         return _CHECK_BEFORE_POWER_ON if is_power_on_unchecked(facts, node) else ()
+    if any(guest.fails_back for guest in guests) and _owns_guests(facts, node):
+        # The runbook would first recover those guests, and stop there if it cannot.
+        return POWER_ON_OVERWRITES_DATA.fix[0], *_disable_steps(guests), *_failback_steps(facts, guests)
     step = _step_without_runbook(guests)
     if step is None:
         return POWER_ON_OVERWRITES_DATA.fix
@@ -228,6 +251,8 @@ def begins_with_protection(fix: Fix) -> bool:
     first = next((step for step in fix if step.command), None)
     if first is None:
         return False
+    if first.task in ("ha.set", "ha.set-group"):
+        return first.arguments[-2:] == ("--failback", "no")
     return first.task == "replication.disable" or first.arguments[:2] == ("runbook.run", "lost-node")
 
 

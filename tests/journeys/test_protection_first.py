@@ -60,6 +60,21 @@ def test_operator_who_runs_only_last_lines_keeps_the_data_when_the_node_returns(
     assert site.has_unreplicated_data()
 
 
+@pytest.mark.parametrize("other_guest", ["template", "no-copy"])
+def test_last_lines_also_turn_off_a_failback_that_would_overwrite_the_data(other_guest: str, tmp_path: Path) -> None:
+    site = HaRecovery(tmp_path)
+    site.model.ha.rules = ""
+    site.model.node_affinity("keep-100", "vm:100", f"{HOME}:2,pve01:1", strict=True)
+    OTHER_GUESTS[other_guest](site)
+    site.fail()
+
+    transcript = Operator(site, off={HOME: "unplugged"}).follow()
+    site.stage.power_on(HOME)
+    site.wait(2000.0)
+
+    assert site.has_unreplicated_data(), str(transcript)
+
+
 @pytest.mark.parametrize("report", ["cluster.status", "cluster.check", "ha.status", "replication.status"])
 def test_every_report_ends_with_the_protection(report: str, tmp_path: Path) -> None:
     site = failed_site(tmp_path, "no-copy")
