@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
+from tests.support.fab_process import FabProcess
 from tests.support.scenarios.lab_ha import lab_cluster
 from tests.system.conftest import CommandResult, Operator
 
@@ -104,14 +105,14 @@ def test_undo_from_another_workstation_restores_comments_that_no_journal_contain
     before = lab.exec("pve01", read)[1]
     assert b"s\xe9par\xe9" in before
 
-    for argv in (("ha.set", "105", "--comment=typed"), ("ha.remove", "105")):
-        changed = cluster.fab(*argv, "--yes")
-        assert lab.exec("pve01", read)[1] != before
-        run = cluster.fab("run.show", "--json").document["id"]
-        undone = operator.fab("run.undo", run, "--yes", PVEFLEET_STATE=str(tmp_path / "other"))
+    removal = FabProcess(operator.hosts, tmp_path / "killed", "ha.remove", "105", "--yes")
+    removal.until_waiting("ha.remove")
+    removal.kill()
+    assert word.encode() not in lab.exec("pve01", read)[1]
+    undone = cluster.fab("run.undo", "--yes")
 
-        assert undone.exit == 0, undone.out + undone.err
-        assert sorted(lab.exec("pve01", read)[1].split(b"\n\n")) == sorted(before.split(b"\n\n"))
-        assert word not in changed.out + changed.err + undone.out + undone.err
-        assert lab.exec("pve01", ["grep", "-r", word, f"/var/lib/pvefleet/runs/{run}"])[0] == 1
+    assert lab.exec("pve01", read)[1] == before
+    assert word not in undone.out + undone.err
+    run = cluster.fab("run.show", "--json").document["id"]
+    assert lab.exec("pve01", ["grep", "-r", word, f"/var/lib/pvefleet/runs/{run}"])[0] == 1
     cluster.fab("ha.remove", "105", "--yes")

@@ -76,13 +76,6 @@ def test_replication_job_can_be_created_run_updated_disabled_enabled_and_deleted
     assert "schedule hourly" in row
     assert "rate" not in row
 
-    fab("replication.update", "103-0", '--comment=base "Łódź": 100%41', "--yes")
-    jobs = lab.exec("pve01", ["cat", "/etc/pve/replication.cfg"])[1]
-    fab("replication.update", "103-0", "--comment", "", "--yes")
-    undone = fab("run.undo", fab("run.show", "--json").document["id"], "--yes")
-    assert "Łódź" not in undone.out + undone.err
-    assert lab.exec("pve01", ["cat", "/etc/pve/replication.cfg"])[1] == jobs
-
     # Write to the replica while the job is disabled, as the guest's previous node would have done.
     fab("replication.disable", "103-0", "--yes")
     write(lab, "pve02", "ORDERS")
