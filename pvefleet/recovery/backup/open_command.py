@@ -65,7 +65,7 @@ def open_backup(location: str, passphrase: Passphrase, *, node: str = "") -> Bac
     """Open, decrypt and verify the backup at *location*. Raise UsageError if it cannot be used.
 
     From the directory of a run, the result has the newest intact /etc/pve of the cluster that *node* belongs to.
-    The operator is told if the backup is not authenticated, because it may have replaced one that was.
+    A note reports a backup that is not authenticated, because it may have replaced one that was.
     """
     from pvefleet.views.present import present_note
 
