@@ -16,6 +16,7 @@ from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import SPLIT_BRAIN
+from pvefleet.findings.replication import GUEST_NOT_AT_JOB_SOURCE
 from pvefleet.status.command import cluster_status
 from pvefleet.views.headline import next_step
 from tests.journeys.ha_recovery import HOME, HaRecovery
@@ -158,3 +159,9 @@ def test_imminent_loss_comes_before_a_dead_node_but_not_before_a_split_brain(kin
 
     assert causes_first([down, loss]) == [loss, down]
     assert causes_first([split, down, loss])[0] == split
+
+
+def test_job_that_the_scheduler_has_yet_to_adopt_does_not_come_before_a_dead_node() -> None:
+    findings = [NODE_DOWN.finding("pve02", ""), GUEST_NOT_AT_JOB_SOURCE.finding("100-0", "")]
+
+    assert causes_first(findings) == findings

@@ -28,6 +28,9 @@ _ALREADY_DIVERGING = frozenset({quorum.SPLIT_BRAIN, guests.RUNS_ON_SEVERAL_NODES
 
 
 def _protects_data(finding: Finding) -> bool:
+    if finding.code == replication.GUEST_NOT_AT_JOB_SOURCE:
+        # This also follows a failover for a minute. A job that does endanger data has another finding as well.
+        return False
     return finding.code in _IMMINENT_LOSSES or begins_with_protection(finding.advice)
 
 
