@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from lab.client import Lab
 from tests.system.conftest import Operator
 
 pytestmark = pytest.mark.lab
@@ -63,3 +64,21 @@ def test_replay_uses_the_recorded_host_selection_and_rejects_the_hosts_option(
     assert {guest["node"] for guest in replayed.document["guests"]} == {"pve01"}
     assert refused.exit == 2
     assert "omit -H" in refused.err
+
+
+def test_a_password_in_a_new_unit_reaches_neither_the_status_nor_a_bundle(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    """The password consists of a listed word and a number, which the masker keeps in a name."""
+    unit, bundle = "/etc/systemd/system/ddns.service", tmp_path / "bundle"
+    text = b"[Service]\nExecStart=/usr/bin/curl -u ops:Backup#1984 https://dyn.example.net/\n"
+    lab.exec("pve02", ["sh", "-c", f"cat >{unit}; systemctl stop pvedaemon"], stdin=text)
+    try:
+        status = operator.fab("cluster.status", "--record", str(bundle), "--anonymize")
+    finally:
+        lab.exec("pve02", ["sh", "-c", f"rm {unit}; systemctl start pvedaemon"])
+
+    assert "ddns.service" in status.out
+    assert list(bundle.glob("*/changes.out"))
+    assert "Backup#1984" not in status.out + status.err
+    assert [file for file in bundle.rglob("*.*") if b"Backup#1984" in file.read_bytes()] == []
