@@ -107,7 +107,7 @@ def acme_status(c):
         "contact": "Your email address.",
         "directory": "staging (for tests), production, or the directory URL of another CA.",
         "account": "The account name; default: 'staging' for the staging directory, otherwise 'default'.",
-        "eab": "A file with the External Account Binding key ID and key, one per line. Some CAs require it.",
+        "eab": "A file with the External Account Binding key ID and key, one per line. Only for CAs that require it.",
     },
 )
 def acme_register(_c, contact, directory="staging", account="", eab=""):

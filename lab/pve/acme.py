@@ -42,6 +42,13 @@ def _list_accounts(_args: list[str], _options: Options) -> int:
     return 0
 
 
+def metadata(directory: str) -> dict[str, object]:
+    """Return the metadata of the CA with this directory URL."""
+    if directory not in _ISSUERS:
+        raise CommandError(f"Error: GET to {directory}\nCan't connect to {directory.split('/')[2]}:443")
+    return {"externalAccountRequired": directory == EAB_DIRECTORY, "termsOfService": _TERMS}
+
+
 def _register(args: list[str], options: Options) -> int:
     arguments.check_count(args, "pvenode acme account register [<name>] <contact> [OPTIONS]", least=1, most=2)
     name, contact = args if len(args) == 2 else ("default", args[0])
@@ -49,13 +56,12 @@ def _register(args: list[str], options: Options) -> int:
     if not directory:
         raise CommandError("Directory endpoints:\nAborting.")
     print(f"\nAttempting to fetch Terms of Service from '{directory}'..")
-    if directory not in _ISSUERS:
-        raise CommandError(f"Error: GET to {directory}\nCan't connect to {directory.split('/')[2]}:443")
-    print(f"Terms of Service: {_TERMS}")
+    meta = metadata(directory)
+    print(f"Terms of Service: {meta['termsOfService']}")
     print("Do you agree to the above terms? [y|N]: ", end="", flush=True)
     if sys.stdin.readline().strip().lower() != "y":
         raise CommandError("Cannot continue without agreeing to ToS, aborting.")
-    binding = _prompt_for_binding() if directory == EAB_DIRECTORY else EAB_CREDENTIALS
+    binding = _prompt_for_binding() if meta["externalAccountRequired"] else EAB_CREDENTIALS
     print(f"\nAttempting to register account with '{directory}'..")
     if (ACCOUNTS / name).exists():
         raise CommandError(

@@ -1,4 +1,4 @@
-"""Emulate two `pvesh` calls for the local node: listing a storage's backups as JSON, and stopping a task."""
+"""Emulate three `pvesh` calls: listing a storage's backups, reading a CA's metadata, and stopping a task."""
 
 from __future__ import annotations
 
@@ -7,12 +7,15 @@ import os
 import re
 import signal
 
-from . import archives, arguments, cfs, tasks
+from . import acme, archives, arguments, cfs, tasks
 from .cfs import CommandError
 from .layout import node_name
 
 
 def _get(args: list[str], options: dict[str, str]) -> int:
+    if args == ["get", "/cluster/acme/meta"] and options.get("output-format") == "json":
+        print(json.dumps(acme.metadata(options.get("directory", acme.PRODUCTION)), separators=(",", ":")))
+        return 0
     path = re.fullmatch(rf"get /nodes/(?:localhost|{node_name()})/storage/([^/]+)/content", " ".join(args))
     if path is None or (options.get("content"), options.get("output-format")) != ("backup", "json"):
         raise CommandError(f"the lab does not emulate: pvesh {' '.join(args)}", 127)

@@ -39,14 +39,18 @@ _ORDER_SECONDS = 900.0
 """Timeout of an order. By default, a DNS challenge alone waits 30 seconds for each domain."""
 _TASK = "acme-order"
 
-_REGISTER_WITH_EAB = """\
+# pvenode has no options for EAB. The CA's metadata decides whether it prompts for the agreement, and for the binding.
+_REGISTER_WITH_EAB = f"""\
 set -u
-agrees() {
-  # If the CA has no terms of service, pvenode does not ask for agreement: its first prompt is for the key ID.
-  told=$(curl -fsS -m 20 "$1" 2>/dev/null </dev/null) && case $told in *termsOfService*) ;; *) return ;; esac
-  echo y
-}
-{ agrees "$4"; cat; } | pvenode acme account register "$@"
+meta=$(pvesh get /cluster/acme/meta --directory "$4" --output-format json </dev/null) || exit {REFUSED}
+if ! printf %s "$meta" | grep -Eq '"externalAccountRequired": *(true|1)'; then
+  echo "the CA does not require EAB, so pvenode would ignore the key; check --directory, or omit --eab"
+  exit {REFUSED}
+fi
+{{
+  case $meta in *'"termsOfService"'*) echo y ;; esac
+  cat
+}} | pvenode acme account register "$@"
 """
 _ADD = f"""\
 set -u
@@ -116,7 +120,8 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
         plain = ("pvenode", "acme", "account", "register", *arguments)
         if self.eab:
             argv = ("/bin/sh", "-c", _REGISTER_WITH_EAB, "pvefleet-acme", *arguments)
-            act = Command(premise.node, argv, _COMMAND_TIMEOUT, note=" ".join(plain), stdin_prompt=_EAB)
+            note = " ".join(plain)
+            act = Command(premise.node, argv, _COMMAND_TIMEOUT, note=note, may_refuse=True, stdin_prompt=_EAB)
         else:
             act = Command(premise.node, plain, _COMMAND_TIMEOUT, b"y\n")
         step = ActionStep(

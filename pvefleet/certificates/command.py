@@ -83,6 +83,9 @@ def register_acme_account(contact: str, *, directory: str, account: str, eab: st
     url = _DIRECTORIES.get(directory, directory)
     if not url.startswith("https://"):
         raise UsageError(f"invalid --directory {directory!r}: expected staging, production or an https:// URL")
+    if eab and url in (STAGING, PRODUCTION):
+        hint = "pass the --directory URL of the CA that has issued the key, or omit --eab"
+        raise UsageError("cannot use --eab with Let's Encrypt, which has no external account binding", hint=hint)
     if "@" not in contact:
         raise UsageError(f"{contact!r} is not a valid email address")
     name = _validated_name("--account", account or _ACCOUNTS.get(url, "default"))

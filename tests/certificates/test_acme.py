@@ -10,7 +10,9 @@ from typing import Any
 import pytest
 
 from pvefleet.certificates.acme import AddAcmePlugin, OrderCertificate, RegisterAcmeAccount
+from pvefleet.certificates.command import register_acme_account
 from pvefleet.cluster.runs.report import PlanReport, RunState
+from pvefleet.core.errors import UsageError
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import encode
@@ -153,3 +155,27 @@ def test_acme_registration_with_external_account_binding_stores_the_key_nowhere(
     assert report.state is RunState.DONE, report.steps
     files = [path for path in stage.root.rglob("*") if path.is_file() and path.parent.name != "shims"]
     assert not [path for path in files if b"swordfish" in path.read_bytes()]
+
+
+@pytest.mark.parametrize(("requires_eab", "reason"), [(False, "omit --eab"), (None, "connection refused")])
+def test_acme_registration_is_refused_unless_the_ca_is_known_to_use_the_binding(
+    tmp_path: Path, requires_eab: bool | None, reason: str
+) -> None:
+    stage = make_certificate_stage(tmp_path / "stage")
+    stage.world.requires_eab = requires_eab
+    registration = RegisterAcmeAccount(
+        account="bound", contact="a@example.com", directory="https://ca.example.com/acme", eab="eab.txt"
+    )
+    site = replace(stage.process("one").run_context(), read_secret=lambda _name: b"key-id\nswordfish\n")
+
+    report = runs.start(planning.plan(registration, site.observe(registration.reads), ()), site, RUN)
+
+    assert report.state is RunState.REFUSED, report.steps
+    assert reason in report.steps[0].why
+    assert "priv/acme/bound" not in stage.world.shared.files
+
+
+@pytest.mark.parametrize("directory", ["staging", "production"])
+def test_external_account_binding_is_a_usage_error_for_lets_encrypt(directory: str) -> None:
+    with pytest.raises(UsageError, match="cannot use --eab"):
+        register_acme_account("a@example.com", directory=directory, account="", eab=__file__)

@@ -1,10 +1,11 @@
 """``pvenode``, the cluster CA, and the certificate that pveproxy serves.
 
-The ACME server requires external account binding with the key ID ``key-id`` and the key ``swordfish``.
+By default, the ACME server requires external account binding with the key ID ``key-id`` and the key ``swordfish``.
 """
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 from lab.pve import arguments
@@ -33,9 +34,16 @@ def reload_proxy(world: World, name: str) -> None:
         world[name].served_certificate = own or world.fingerprint_of(name, NODE_CERTIFICATE)
 
 
-def curl(call: Call) -> str:
-    """Return the directory of the ACME server."""
-    return '{"meta": {"termsOfService": "https://acme.lab.test/terms"}}' if call.world.has_acme_terms else "{}"
+def pvesh(call: Call) -> str | None:
+    """Return the metadata of the ACME server. No other path is modeled."""
+    if tuple(call.argv[1:3]) != ("get", "/cluster/acme/meta"):
+        return None
+    if call.world.requires_eab is None:
+        raise CommandError("Error: GET to the directory failed: connection refused")
+    meta: dict[str, object] = {"externalAccountRequired": call.world.requires_eab}
+    if call.world.has_acme_terms:
+        meta["termsOfService"] = "https://acme.lab.test/terms"
+    return json.dumps(meta, separators=(",", ":"))
 
 
 def pvenode(call: Call) -> Work | str | None:
@@ -61,7 +69,8 @@ def pvenode(call: Call) -> Work | str | None:
                 call.node.settings.pop(setting, None)
             call.node.settings |= options
         case ["acme", "account", "register", account, _]:
-            if call.read_stdin().split() != [*["y"] * world.has_acme_terms, "key-id", "swordfish"]:
+            answers = call.read_stdin().split()
+            if world.requires_eab and answers != [*["y"] * world.has_acme_terms, "key-id", "swordfish"]:
                 raise CommandError("Error: POST to newAccount failed: externalAccountRequired")
             files[f"priv/acme/{account}"] = options["directory"]
         case ["acme", "plugin", "add", "dns", plugin]:

@@ -34,7 +34,6 @@ PROGRAMS: dict[str, Program] = {
     "corosync-cmapctl": corosync.tool,
     "corosync-qdevice-net-certutil": _not_modeled,
     "corosync-quorumtool": corosync.tool,
-    "curl": certificates.curl,
     "dpkg-query": apt.dpkg_query,
     "ha-manager": ha.ha_manager,
     "hostnamectl": host.hostnamectl,
@@ -50,6 +49,7 @@ PROGRAMS: dict[str, Program] = {
     "pkill": power.pkill,
     "pvecm": pvecm.pvecm,
     "pvenode": certificates.pvenode,
+    "pvesh": certificates.pvesh,
     "pvesm": restore.pvesm,
     "pvesr": replication.pvesr,
     "python3": host.python3,
@@ -62,7 +62,7 @@ PROGRAMS: dict[str, Program] = {
     "systemd-run": systemd.systemd_run,
     "zfs": zfs.zfs,
     "zstd": restore.zstd,
-    **dict.fromkeys(("ifreload", "pmxcfs", "poweroff", "pvesh", "reboot", "vzdump", "zpool"), _not_modeled),
+    **dict.fromkeys(("ifreload", "pmxcfs", "poweroff", "reboot", "vzdump", "zpool"), _not_modeled),
 }
 """The programs that a script finds on its PATH."""
 _DIRECT_ONLY: dict[str, Program] = {"/bin/sh": host.sh, "cp": host.cp, "dpkg": apt.dpkg}

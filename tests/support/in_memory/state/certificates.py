@@ -33,6 +33,8 @@ class Certificates:
         self.issued_certificates = 0
         self.has_acme_terms = True
         """Whether the ACME server has terms of service."""
+        self.requires_eab: bool | None = True
+        """Whether the ACME server requires external account binding; None if the server is unreachable."""
 
     def fingerprint_of(self, name: str, path: str) -> str:
         """Return a certificate's fingerprint, the two digits of a simulated certificate, or "" if it is missing."""
