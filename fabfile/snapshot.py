@@ -275,11 +275,11 @@ def config(c, guest, name, diff=False):
 def orphans(c, guests="@all"):
     """List orphaned snapshots.
 
-    Lists snapshots that exist only on a disk or only in a guest's configuration,
-    with the command that removes each. Causes are failed or forced deletions,
-    deleted replication jobs, and failovers to an older replica. Snapshots of
-    sanoid, syncoid, pve-zsync, zrepl and zfs-auto-snapshot are not orphans; they
-    are listed by owner, without a command.
+    Lists snapshots that exist only on a disk or only in a guest's configuration.
+    Causes are failed or forced deletions, deleted replication jobs, and failovers
+    to an older replica. A removal command is printed only for a proven leftover
+    of Proxmox VE or pvefleet. Snapshots of sanoid, syncoid, pve-zsync, zrepl and
+    zfs-auto-snapshot are not orphans; they are listed by owner.
     Storages whose snapshots could not be read are reported. Nothing is removed,
     because another tool may still need these snapshots.
     Exit codes: 0 none found, 4 orphans found or warnings, 5 critical, 11 no disks

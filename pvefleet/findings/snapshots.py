@@ -151,9 +151,8 @@ UNMANAGED_SNAPSHOTS_BLOCK = Kind(
     "unmanaged ZFS snapshots block the rollback",
     "The disks have newer snapshots that are not in the guest's configuration: another tool created them, or they "
     "were left behind. ZFS can only roll back to the most recent snapshot.",
-    pvefleet_step(
-        "List these snapshots with the commands that delete them", "pvefleet snapshot.orphans --guests {subject}"
-    ),
+    manual_step("delete them with zfs destroy", condition="If no tool or operator needs these snapshots"),
+    pvefleet_step("List these snapshots", "pvefleet snapshot.orphans --guests {subject}"),
 )
 
 ROLLBACK_IMPOSSIBLE = Kind(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 
@@ -13,10 +14,13 @@ from pvefleet.guests.inventory import Guest, guests_by_vmid
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.volume_users import configs_are_complete, guests_are_idle, users_of, volume_is_unreferenced
+from pvefleet.snapshots.naming import label_of
 from pvefleet.snapshots.report import Orphan, OrphanKind
 from pvefleet.storage.types import uses_volume_chain
 
 IN_VOLUME_CHAIN = "newer volumes of the chain may depend on the snapshot"
+UNKNOWN_OWNER = "another tool or an operator may have created the snapshot"
+_RESERVED_NAME = re.compile(r"__replicate_[0-9]+-[0-9]+_[0-9]+__|__migration__|vzdump")
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +42,20 @@ class Candidate:
     doubt: str = ""
 
 
+def is_known_leftover(facts: ClusterFacts, vmid: int, name: str) -> bool:
+    """Check that Proxmox VE or pvefleet has created the snapshot *name* of a volume of the guest *vmid*.
+
+    No storage records that. Proxmox VE reserves the names of its temporary snapshots. A script could choose a name like
+    pvefleet's, so the guest's configuration must have another snapshot of that series.
+    """
+    if _RESERVED_NAME.fullmatch(name):
+        return True
+    guest, label = guests_by_vmid(facts).get(vmid), label_of(name)
+    if guest is None or guest.conf is None or label is None:
+        return False
+    return any(label_of(snapshot.name) == label for snapshot in guest.conf.snapshots)
+
+
 def missing_on_disk(facts: ClusterFacts, guest: Guest, name: str, disk: str, inspection: str) -> Candidate:
     """Return the candidate for the configured snapshot *name*, which *disk* lacks. Its other disks would lose it."""
     snapshots = [snapshot for snapshot in (guest.conf.snapshots if guest.conf else ()) if snapshot.name == name]
@@ -54,11 +72,14 @@ def missing_on_disk(facts: ClusterFacts, guest: Guest, name: str, disk: str, ins
 
 def with_command(facts: ClusterFacts, candidate: Candidate, unread_storages: Collection[str]) -> Orphan:
     """Return the orphan with its deleting command if that is proven safe, or else with its inspecting command."""
-    proof = _proof(facts, candidate, unread_storages)
-    deletion = Deletion(candidate.orphan.node, candidate.command, candidate.inspection, proof)
+    orphan, proof = candidate.orphan, _proof(facts, candidate, unread_storages)
+    is_disk_snapshot = orphan.kind is not OrphanKind.NO_DISK and not candidate.deletes_volume
+    if proof.met and is_disk_snapshot and not is_known_leftover(facts, orphan.vmid, orphan.snapshot):
+        proof = unmet(UNKNOWN_OWNER)
+    deletion = Deletion(orphan.node, candidate.command, candidate.inspection, proof)
     if command := deletion.proven_command:
-        return replace(candidate.orphan, command=command)
-    return replace(candidate.orphan, doubt=proof.why, inspection=deletion.inspection)
+        return replace(orphan, command=command)
+    return replace(orphan, doubt=proof.why, inspection=deletion.inspection)
 
 
 def _proof(facts: ClusterFacts, candidate: Candidate, unread_storages: Collection[str]) -> Verdict:

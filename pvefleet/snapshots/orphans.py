@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import filterfalse
 
 from pvefleet.cluster.replicas.model import ReplicationView, replication_view
@@ -32,7 +32,7 @@ from pvefleet.guests.volume_snapshots import RAM_STATE_NAME
 from pvefleet.guests.volume_users import users_of
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.external_tools import tool_of_snapshot, tools_of_snapshots
-from pvefleet.snapshots.orphan_proof import Candidate, missing_on_disk, with_command
+from pvefleet.snapshots.orphan_proof import Candidate, is_known_leftover, missing_on_disk, with_command
 from pvefleet.snapshots.report import ExternalSnapshots, Orphan, OrphanKind, OrphansReport
 from pvefleet.snapshots.unread_storages import unread_storage_findings, unread_zfs_storages
 from pvefleet.storage.types import is_local_zfs
@@ -43,6 +43,18 @@ GuestLocation = tuple[str, int]
 """A node name and a VMID."""
 Disks = Mapping[str, tuple[str, ...]]
 """The names of the snapshots of each dataset."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Doubt:
+    """The reason to delete nothing on a volume, if there is one, and the recognized *tools* that use the volume."""
+
+    why: str = ""
+    tools: tuple[str, ...] = ()
+
+    def applied_to(self, candidate: Candidate) -> Candidate:
+        orphan = replace(candidate.orphan, kept_for=self.tools)
+        return replace(candidate, orphan=orphan, doubt=self.why or candidate.doubt)
 
 
 def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> OrphansReport:
@@ -117,12 +129,16 @@ def _external_snapshots(
             yield from (ExternalSnapshots(tool, node, vmid, dataset, tuple(by_tool[tool])) for tool in sorted(by_tool))
 
 
-def _keep_for(tools: tuple[str, ...], candidate: Candidate) -> Candidate:
-    """Rule out the deletion if any *tools* keep snapshots of the orphan's volume."""
-    if not tools:
-        return candidate
-    doubt = f"the volume has snapshots of {', '.join(tools)}"
-    return replace(candidate, orphan=replace(candidate.orphan, kept_for=tools), doubt=doubt)
+def _backup_doubt(facts: ClusterFacts, vmid: int, dataset: str, names: Collection[str]) -> _Doubt:
+    """Return why a volume that is no guest's disk may be a backup, in which every snapshot is a restore point."""
+    if tools := tools_of_snapshots(names):
+        return _Doubt(f"the volume has snapshots of {', '.join(tools)}", tools)
+    if not _storages_of(facts, dataset):
+        return _Doubt("the volume is on no storage of Proxmox VE, and may be another tool's backup")
+    for name in names:
+        if not (is_known_leftover(facts, vmid, name) or _is_configured(facts, dataset, name)):
+            return _Doubt(f"the volume may be another tool's backup, because the owner of @{name} is unknown")
+    return _Doubt()
 
 
 def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[Candidate]:
@@ -132,12 +148,11 @@ def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[
     known = expected_snapshots(guest)
     own_disks = zfs_datasets(guest.conf, replication_view(facts).storages.or_else({}))
     for dataset, names in disks.items():
-        # Any other volume with this VMID may be a tool's backup, in which every snapshot is a restore point.
-        tools = () if dataset in own_disks else tools_of_snapshots(names)
+        doubt = _Doubt() if dataset in own_disks else _backup_doubt(facts, guest.vmid, dataset, names)
         for name in names:
             kind = None if name in known or tool_of_snapshot(name) else _kind(name, replication_view(facts))
             if kind is not None and not _is_configured(facts, dataset, name):
-                yield _keep_for(tools, _snapshot_candidate(facts, kind, (guest.node, guest.vmid), dataset, name))
+                yield doubt.applied_to(_snapshot_candidate(facts, kind, (guest.node, guest.vmid), dataset, name))
     for snapshot in guest.conf.snapshots:
         for dataset in datasets_without_snapshot(facts, guest, snapshot):
             yield missing_on_disk(facts, guest, snapshot.name, dataset, _list_command(dataset))
@@ -153,14 +168,14 @@ def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Dis
     latest = latest_common_snapshot([frozenset(names) for names in disks.values()])
     incomplete = not replication_view(facts).storages.is_read or bool(unread_zfs_storages(facts, place[0]))
     for dataset, names in disks.items():
-        tools = tools_of_snapshots(names)
+        doubt = _backup_doubt(facts, place[1], dataset, names)
         for name in filterfalse(tool_of_snapshot, names):
             if _is_configured(facts, dataset, name):
                 continue
             candidate = _snapshot_candidate(facts, OrphanKind.NO_GUEST, place, dataset, name)
             if (latest and name == latest[1]) or (incomplete and name.startswith(REPLICATION_PREFIX)):
                 candidate = replace(candidate, doubt="the disks may be a replica that needs this snapshot")
-            yield _keep_for(tools, candidate)
+            yield doubt.applied_to(candidate)
 
 
 def _ram_orphans(
@@ -194,8 +209,8 @@ def _ram_orphans(
             }:
                 continue
             orphan = Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset), command="")
-            tools = tools_of_snapshots(snapshot.name for snapshot in pool.snapshots.get(dataset, ()))
-            yield _keep_for(tools, _candidate(facts, orphan, dataset))
+            doubt = _backup_doubt(facts, vmid, dataset, [taken.name for taken in pool.snapshots.get(dataset, ())])
+            yield doubt.applied_to(_candidate(facts, orphan, dataset))
 
 
 def _is_configured(facts: ClusterFacts, dataset: str, name: str) -> bool:
@@ -222,14 +237,18 @@ def _snapshot_candidate(
 
 def _candidate(facts: ClusterFacts, orphan: Orphan, destroyed: str) -> Candidate:
     """Return the candidate for an orphan on ZFS. *destroyed* is the full name of its snapshot or volume."""
-    storages, parent = replication_view(facts).storages.or_else({}), orphan.dataset.rpartition("/")[0]
     return Candidate(
         orphan,
         f"zfs destroy {shlex.quote(destroyed)}",
         _list_command(orphan.dataset),
-        tuple(name for name, storage in storages.items() if is_local_zfs(storage) and storage.get("pool") == parent),
+        _storages_of(facts, orphan.dataset),
         deletes_volume=destroyed == orphan.dataset,
     )
+
+
+def _storages_of(facts: ClusterFacts, dataset: str) -> tuple[str, ...]:
+    storages, parent = replication_view(facts).storages.or_else({}), dataset.rpartition("/")[0]
+    return tuple(name for name, storage in storages.items() if is_local_zfs(storage) and storage.get("pool") == parent)
 
 
 def _list_command(dataset: str) -> str:

@@ -188,7 +188,10 @@ def _ram_candidate(node: str, listing: StorageVolumes, ram: DiskSnapshot) -> Can
     volume = f"{listing.storage}:{ram.path}{suffix}"
     orphan = Orphan(OrphanKind.NO_ENTRY, node, ram.vmid, volume, ram.name, None, command="")
     command = join(("pvesm", "free", volume))
-    return Candidate(orphan, command, search_command(volume), (listing.storage,), deletes_volume=True)
+    # pvesm free deletes a volume's snapshots too.
+    has_snapshots = any(snapshot.disk == ram.disk for snapshot in listed_snapshots(listing))
+    doubt = "the volume has snapshots, which another tool may have created" if has_snapshots else ""
+    return Candidate(orphan, command, search_command(volume), (listing.storage,), deletes_volume=True, doubt=doubt)
 
 
 def _snapshot_candidate(facts: ClusterFacts, node: str, listing: StorageVolumes, snapshot: DiskSnapshot) -> Candidate:

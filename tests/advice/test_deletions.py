@@ -122,16 +122,16 @@ def world_with_leftovers() -> World:
     disks = "scsi0: local-zfs:vm-100-disk-0\nide2: local-zfs:vm-100-cloudinit,media=cdrom\n"
     world.vm(100, "pve01", f"{disks}\n[torn]\n{disks}snaptime: 1\n")
     world.pools.snapshot("vm-100-disk-0", "vzdump", 300, "pve01")
-    world.pools.snapshot("vm-9-disk-0", "old", 300, "pve01")
+    world.pools.snapshot("vm-9-disk-0", "vzdump", 300, "pve01")
     world.pools.volume("pve01", "vm-100-state-lost")
     world.pools.volume("pve02", "vm-100-cloudinit")
     disks = "scsi0: local-lvm:vm-101-disk-0\nscsi1: ceph:vm-101-disk-1\nscsi2: tree:101/vm-101-disk-2.raw\n"
     world.vm(101, "pve01", f"{disks}scsi3: files:101/vm-101-disk-3.qcow2\n")
     world.storage_contents["pve01"] = {
         ("local-lvm", "lvmthin"): ("vm-101-disk-0", "snap_vm-101-disk-0_vzdump", "vm-101-state-lost"),
-        ("ceph", "rbd"): ("vm-101-disk-1", "vm-101-disk-1@old"),
-        ("tree", "btrfs"): ("101/vm-101-disk-2", "101/vm-101-disk-2@old"),
-        ("files", "dir"): ("101/vm-101-disk-3.qcow2", "101/vm-101-disk-3.qcow2:old"),
+        ("ceph", "rbd"): ("vm-101-disk-1", "vm-101-disk-1@__migration__"),
+        ("tree", "btrfs"): ("101/vm-101-disk-2", "101/vm-101-disk-2@__migration__"),
+        ("files", "dir"): ("101/vm-101-disk-3.qcow2", "101/vm-101-disk-3.qcow2:__migration__"),
     }
     # The proofs concern all configurations, so this guest has nothing to do with the leftovers.
     world.vm(102, "pve03", "memory: 64\n")

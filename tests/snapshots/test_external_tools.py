@@ -58,16 +58,16 @@ def test_snapshot_orphans_never_suggests_destroying_another_tools_restore_point(
 
     tools = ("sanoid", "syncoid", "zfs-auto-snapshot")
     assert [(orphan.vmid, orphan.snapshot, orphan.command, orphan.kept_for) for orphan in report.orphans] == [
-        (100, "one", f"zfs destroy {DATA}/vm-100-disk-0@one", ()),
+        (100, "one", "", ()),
         (100, "old", "", ("sanoid",)),
-        (101, "sending", f"zfs destroy {DATA}/subvol-101-disk-0@sending", ()),
+        (101, "sending", "", ()),
         (900, "one", "", tools),
     ]
     standby = {group.owner: len(group.snapshots) for group in report.external if group.vmid == 900}
     assert standby == dict.fromkeys(tools, 2)
     output = StringIO()
     print_orphans(report, Console(file=output, width=100, theme=Theme({"title": "bold", "hint": "dim"})))
-    assert output.getvalue().count("zfs destroy") == 2
+    assert "zfs destroy" not in output.getvalue()
     assert "standby/vm-900-disk-0 syncoid" in " ".join(output.getvalue().split())
 
 

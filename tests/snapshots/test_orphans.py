@@ -11,6 +11,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests.selector import parse
+from pvefleet.snapshots.orphan_proof import UNKNOWN_OWNER
 from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.snapshots.report import OrphansReport
 from tests.support.in_memory.world import World, make_storage_world
@@ -58,7 +59,11 @@ def test_disk_snapshots_without_a_config_entry_job_or_guest_are_orphans() -> Non
         ("no-guest", "pve03", "rpool/data/vm-555-disk-0@old"),
     ]
     assert [orphan.bytes for orphan in report.orphans] == [9 << 20, 7 << 20, 11 << 20]
-    assert report.orphans[1].command == f"zfs destroy {DISK}@left-behind"
+    assert [orphan.command for orphan in report.orphans] == [
+        f"zfs destroy {DISK}@__replicate_100-7_1794990000__",
+        "",
+        "",
+    ]
     assert report.exit_code is ExitCode.WARNING
     assert len(orphans_report(cluster, "100").orphans) == 2
 
@@ -141,20 +146,96 @@ def test_orphan_snapshots_are_found_on_lvm_rbd_btrfs_and_qcow2_storages(
     volumes = [
         disk.format(300),
         snapshot.format(300, "kept_1"),
-        snapshot.format(300, "left-1"),
+        snapshot.format(300, "vzdump"),
         snapshot.format(9, "old"),
     ]
     cluster.storage_contents["pve01"] = {(storage, kind): tuple(volumes)}
 
     report = orphans_report(cluster)
 
-    no_guest, no_entry, no_disk = report.orphans
+    no_guest, no_disk, no_entry = report.orphans
     assert (no_guest.kind, no_guest.vmid, no_guest.snapshot) == ("no-guest", 9, "old")
-    assert (no_entry.kind, no_entry.dataset, no_entry.snapshot) == ("no-entry", f"{storage}:vm-300-disk-0", "left-1")
-    assert no_entry.command == removal.format(300, "left-1")
+    assert (no_entry.kind, no_entry.dataset, no_entry.snapshot) == ("no-entry", f"{storage}:vm-300-disk-0", "vzdump")
+    assert no_entry.command == removal.format(300, "vzdump")
     assert (no_disk.kind, no_disk.dataset, no_disk.snapshot) == ("no-disk", f"{storage}:vm-300-disk-0", "torn")
     assert no_disk.command == ("qm delsnapshot 300 torn --force 1" if removal else "")
     assert report.exit_code is ExitCode.WARNING
+
+
+FOREIGN_NAMES = (
+    *("nightly_20270101_030000_000", "2027-01-01-030000", "autodaily270101030000", "before-upgrade", "vzdump-old"),
+    *("auto-20270101-030000", "__replicate_by_hand__", "zfs-snap_daily-2027-01-01-0300"),
+)
+
+
+@pytest.mark.parametrize("name", FOREIGN_NAMES)
+@pytest.mark.parametrize("vmid", [100, 555], ids=["guest", "no guest"])
+def test_a_zfs_snapshot_of_an_unknown_owner_gets_no_removal_command(name: str, vmid: int) -> None:
+    cluster = world()
+    cluster.pools.snapshot(f"vm-{vmid}-disk-0", name, 7, "pve01")
+
+    (orphan,) = orphans_report(cluster).orphans
+
+    assert (orphan.snapshot, orphan.command) == (name, "")
+    assert orphan.inspection.startswith("zfs list ")
+
+
+@pytest.mark.parametrize("name", FOREIGN_NAMES)
+@pytest.mark.parametrize("row", STORAGE_FORMATS[:4], ids=lambda row: row[1])
+def test_a_snapshot_of_an_unknown_owner_gets_no_removal_command_on_other_storages(
+    row: tuple[str, ...], name: str
+) -> None:
+    storage, kind, disk, snapshot, _ = row
+    cluster = make_storage_world()
+    cluster.vm(300, "pve01", f"scsi0: {storage}:{disk.format(300)}\n")
+    cluster.storage_contents["pve01"] = {(storage, kind): (disk.format(300), snapshot.format(300, name))}
+
+    (orphan,) = orphans_report(cluster).orphans
+
+    assert (orphan.snapshot, orphan.command, orphan.doubt) == (name, "", UNKNOWN_OWNER)
+
+
+def test_a_generated_name_proves_a_leftover_only_if_the_guest_has_that_series() -> None:
+    cluster = world()
+    kept = "auto-daily-20261120-030000"
+    cluster.shared.confs["pve01", "qemu", 100] += f"\n[{kept}]\nscsi0: local-zfs:vm-100-disk-0\nsnaptime: 2000\n"
+    for name in (kept, "auto-daily-20261119-030000", "auto-weekly-20261115-030000"):
+        cluster.pools.snapshot("vm-100-disk-0", name, 7, "pve01")
+
+    commands = [orphan.command for orphan in orphans_report(cluster).orphans]
+
+    assert commands == [f"zfs destroy {DISK}@auto-daily-20261119-030000", ""]
+
+
+@pytest.mark.parametrize("volume", ["vm-100-disk-7", "vm-555-disk-0", "vm-100-state-old"])
+def test_nothing_is_removed_from_an_unused_volume_that_has_a_snapshot_of_an_unknown_owner(volume: str) -> None:
+    cluster = world()
+    cluster.pools.snapshot(volume, "vzdump", 9, "pve01")
+    assert any(orphan.command for orphan in orphans_report(cluster).orphans)
+
+    cluster.pools.snapshot(volume, "2027-01-01-030000", 7, "pve01")
+
+    assert {orphan.command for orphan in orphans_report(cluster).orphans} == {""}
+
+
+def test_nothing_is_removed_from_a_dataset_outside_the_storages() -> None:
+    cluster = make_storage_world()
+    cluster.pools.snapshot("vm-555-disk-0", "vzdump", 9, "pve01")
+    cluster.pools.volume("pve01", "vm-555-state-old")
+    assert all(orphan.command for orphan in orphans_report(cluster).orphans)
+
+    cluster.override("replication-storages", (0, "dir: local\n\tpath /var/lib/vz\n", ""))
+
+    assert [orphan.command for orphan in orphans_report(cluster).orphans] == ["", ""]
+
+
+def test_a_ram_volume_with_a_snapshot_is_not_freed() -> None:
+    cluster = make_storage_world()
+    cluster.vm(300, "pve01", "scsi0: ceph:vm-300-disk-0\n")
+    names = ("vm-300-disk-0", "vm-300-state-old", "vm-300-state-old@offsite")
+    cluster.storage_contents["pve01"] = {("ceph", "rbd"): names}
+
+    assert [orphan.command for orphan in orphans_report(cluster).orphans] == ["", ""]
 
 
 def test_an_orphan_snapshot_on_shared_storage_is_reported_only_once() -> None:

@@ -11,6 +11,7 @@ from pvefleet.facts.replay.anonymize.pseudonyms import Pseudonyms
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests.selector import parse
+from pvefleet.snapshots.orphan_proof import UNKNOWN_OWNER
 from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.snapshots.report import OrphansReport
 from pvefleet.snapshots.rollback import RollbackGuest
@@ -78,12 +79,14 @@ def test_an_intact_snapshot_is_no_orphan_and_can_be_rolled_back(
 def test_an_orphan_is_attributed_to_the_existing_disk_whose_name_has_an_underscore() -> None:
     world = make_storage_world()
     world.vm(300, "pve01", "scsi0: local-lvm:vm-300-db_data\n")
-    world.storage_contents["pve01"] = {("local-lvm", "lvmthin"): ("vm-300-db_data", "snap_vm-300-db_data_old_1")}
+    world.storage_contents["pve01"] = {
+        ("local-lvm", "lvmthin"): ("vm-300-db_data", "snap_vm-300-db_data___migration__")
+    }
 
     (orphan,) = orphans_report(world).orphans
 
-    assert (orphan.dataset, orphan.snapshot) == ("local-lvm:vm-300-db_data", "old_1")
-    assert orphan.command == "lvremove pve/snap_vm-300-db_data_old_1"
+    assert (orphan.dataset, orphan.snapshot) == ("local-lvm:vm-300-db_data", "__migration__")
+    assert orphan.command == "lvremove pve/snap_vm-300-db_data___migration__"
 
 
 def test_thin_volumes_are_not_reported_for_a_thick_storage_on_the_same_volume_group() -> None:
@@ -112,12 +115,12 @@ def test_ram_states_are_no_orphans_on_a_second_storage_for_the_same_rbd_pool() -
 def test_a_zfs_volume_with_the_vmid_of_a_deleted_guest_is_protected_by_the_guest_that_uses_it() -> None:
     world = make_storage_world()
     world.vm(300, "pve01", with_snapshots("scsi0: local-zfs:vm-9-disk-0\n", "one"))
-    for name in ("one", "unknown", "newest"):
+    for name in ("one", "vzdump", "__migration__"):
         world.pools.snapshot("vm-9-disk-0", name, 300, "pve01")
 
     orphans = orphans_report(world).orphans
 
-    assert [(orphan.snapshot, orphan.command) for orphan in orphans] == [("newest", ""), ("unknown", "")]
+    assert [(orphan.snapshot, orphan.command) for orphan in orphans] == [("__migration__", ""), ("vzdump", "")]
     assert orphans[1].doubt == "the configuration of guest 300 refers to vm-9-disk-0"
 
 
@@ -125,12 +128,12 @@ def test_a_zfs_volume_with_the_vmid_of_a_deleted_guest_is_protected_by_the_guest
 def test_the_rbd_command_has_the_options_of_the_listing_and_is_omitted_without_them(options: tuple[str, ...]) -> None:
     world = make_storage_world()
     world.vm(300, "pve01", "scsi0: ceph:vm-300-disk-0\n")
-    rows = "".join(f"option\t{option}\n" for option in options) + "name\tvm-300-disk-0\nname\tvm-300-disk-0@old\n"
+    rows = "".join(f"option\t{option}\n" for option in options) + "name\tvm-300-disk-0\nname\tvm-300-disk-0@vzdump\n"
     world["pve01"].overrides["volumes"] = (0, f"storage\tceph\trbd\n{rows}whole\n", "")
 
     (orphan,) = orphans_report(world).orphans
 
-    expected = "rbd -p guests --namespace 'site b' -m 192.0.2.50 snap rm vm-300-disk-0@old"
+    expected = "rbd -p guests --namespace 'site b' -m 192.0.2.50 snap rm vm-300-disk-0@vzdump"
     assert (orphan.command, bool(orphan.inspection)) == ((expected, False) if options else ("", True))
 
 
@@ -164,7 +167,7 @@ def test_no_removal_command_is_printed_while_a_task_runs_on_the_guest() -> None:
 
 def test_no_removal_command_is_printed_for_a_missing_guest_on_shared_storage() -> None:
     world = make_storage_world()
-    world.storage_contents["pve01"] = {("ceph", "rbd"): ("vm-9-disk-0", "vm-9-disk-0@old", "vm-9-state-old")}
+    world.storage_contents["pve01"] = {("ceph", "rbd"): ("vm-9-disk-0", "vm-9-disk-0@vzdump", "vm-9-state-old")}
 
     assert [(orphan.kind, orphan.command) for orphan in orphans_report(world).orphans] == [("no-guest", "")] * 2
 
@@ -187,17 +190,17 @@ def aliased_rbd_world(*, anonymized: bool = False) -> World:
 def test_an_anonymized_rbd_listing_keeps_its_aliases_and_protected_snapshots() -> None:
     orphans = orphans_report(aliased_rbd_world(anonymized=True)).orphans
 
-    assert [bool(orphan.command) for orphan in orphans] == [False, True, True]
+    assert [orphan.doubt == UNKNOWN_OWNER for orphan in orphans] == [False, True, True]
+    assert "protected" in orphans[0].doubt
 
 
 def test_an_rbd_orphan_is_reported_once_with_its_full_name_and_is_kept_if_protected() -> None:
     orphans = orphans_report(aliased_rbd_world()).orphans
 
-    assert [(orphan.dataset, orphan.command or orphan.inspection) for orphan in orphans] == [
-        ("ceph:vm-200-disk-0", "rbd -p guests children vm-200-disk-0@cloned"),
-        ("ceph:vm-200-disk-0", "rbd -p guests snap rm vm-200-disk-0@left"),
-        ("ceph:vm-200-disk-0", "rbd -p guests snap rm 'vm-200-disk-0@one more'"),
+    assert [(orphan.dataset, orphan.snapshot) for orphan in orphans] == [
+        ("ceph:vm-200-disk-0", name) for name in ("cloned", "left", "one more")
     ]
+    assert orphans[0].inspection == "rbd -p guests children vm-200-disk-0@cloned"
 
 
 @pytest.mark.parametrize(("option", "is_removable"), [("unused0", True), ("description", False)])
@@ -207,7 +210,7 @@ def test_a_snapshot_on_shared_storage_is_removed_only_if_a_guest_has_the_disk_on
     """Another cluster that uses the storage can have a guest with the same VMID."""
     world = make_storage_world()
     world.vm(300, "pve01", f"scsi0: local-zfs:vm-300-disk-0\n{option}: ceph:vm-300-disk-0\n")
-    world.storage_contents["pve01"] = {("ceph", "rbd"): ("vm-300-disk-0", "vm-300-disk-0@old")}
+    world.storage_contents["pve01"] = {("ceph", "rbd"): ("vm-300-disk-0", "vm-300-disk-0@vzdump")}
 
     (orphan,) = orphans_report(world).orphans
 

@@ -96,7 +96,7 @@ def test_printed_commands_remove_exactly_the_orphans_in_namespaces_and_on_aliase
 ) -> None:
     default, tenant = IMAGES["200"]
     shell(lab, NODE, "qm start 200 && qm snapshot 200 one --vmstate 1 && pct snapshot 201 one")
-    for orphan in (f"{tenant}@stray", f"{default}@'one more'", "vm/vm-201-disk-0@left", f"{default}@cloned"):
+    for orphan in (f"{tenant}@vzdump", f"{default}@'one more'", "vm/vm-201-disk-0@vzdump", f"{default}@cloned"):
         shell(lab, NODE, f"rbd snap create {orphan}")
     shell(lab, NODE, f"rbd snap protect {default}@cloned && rbd clone {default}@cloned vm/clone")
     # Proxmox VE ignores this file, because the storage is not in an external cluster.
@@ -107,13 +107,15 @@ def test_printed_commands_remove_exactly_the_orphans_in_namespaces_and_on_aliase
     orphans = {f"{orphan['dataset']}@{orphan['snapshot']}": orphan for orphan in report.document["orphans"]}
     assert (report.exit, report.findings) == (4, [])
     assert sorted(orphans) == [
-        "alias:vm-201-disk-0@left",
+        "alias:vm-201-disk-0@vzdump",
         "ceph:vm-200-disk-0@cloned",
         "ceph:vm-200-disk-0@one more",
-        "tenant:vm-200-disk-0@stray",
+        "tenant:vm-200-disk-0@vzdump",
     ]
     protected = orphans.pop("ceph:vm-200-disk-0@cloned")
     assert (protected["command"], shell(lab, NODE, protected["inspection"]).split()) == ("", ["vm/clone"])
+    assert orphans.pop("ceph:vm-200-disk-0@one more")["command"] == ""
+    shell(lab, NODE, f"rbd snap rm {default}@'one more'")
     for removable in orphans.values():
         shell(lab, removable["node"], removable["command"])
     remaining = [snapshots(lab, image) for image in (default, tenant, *IMAGES["201"])]

@@ -133,9 +133,9 @@ def test_thin_snapshots_with_names_of_different_lengths_roll_back_and_are_delete
     change(operator, "snapshot.delete", "100,101", "one")
     assert thin_snapshots(lab) == ["snap_vm-101-disk-0_before-upgrade"]
 
-    on_node(lab, "lvcreate -n snap_vm-100-disk-0_lost -pr -s pve/vm-100-disk-0")
+    on_node(lab, "lvcreate -n snap_vm-100-disk-0_vzdump -pr -s pve/vm-100-disk-0")
     orphans = operator.fab("snapshot.orphans", COLUMNS="200").out
-    assert "lvremove pve/snap_vm-100-disk-0_lost" in orphans
+    assert "lvremove pve/snap_vm-100-disk-0_vzdump" in orphans
     assert "before-upgrade" not in orphans
 
 

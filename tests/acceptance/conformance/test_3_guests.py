@@ -34,11 +34,15 @@ def test_snapshots_roll_back_and_leave_no_orphans(pvefleet, guest) -> None:
     pvefleet.confirmed_change("snapshot.rollback", guest, SHORT, "--start")
     assert guest.read() == oldest
 
-    # A deletion that fails on the storage and is then forced leaves this state.
+    # A deletion that fails on the storage and is then forced leaves this state. The series identifies the owner.
     guest.stop()
-    node.output('config=$(sed %s %s) && echo "$config" >%s', r"/^parent:/d; /^\[/,$d", *[guest.config_file] * 2)
+    kept, left = "auto-20260101-030000", "auto-20260102-030000"
+    for name in (kept, left):
+        node.output("%s snapshot %s %s", program, guest, name)
+    forget = rf"s/^parent: {left}$/parent: {kept}/; /^\[{left}\]/,/^$/d"
+    node.output('config=$(sed %s %s) && echo "$config" >%s', forget, *[guest.config_file] * 2)
     (orphan,) = pvefleet.report("snapshot.orphans")["orphans"]
-    assert (orphan["vmid"], orphan["snapshot"]) == (guest.vmid, SHORT)
+    assert (orphan["vmid"], orphan["snapshot"]) == (guest.vmid, left)
     if guest.storage.has_volume_chains:
         assert orphan["command"] == "", "the disk still needs this snapshot as its backing file"
         return
