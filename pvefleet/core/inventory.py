@@ -138,6 +138,8 @@ class NodeEntry:
             *user* are provisional until ``ssh -G`` has been asked.
         proxy: the ProxyJump hosts that the user's ssh configuration sets for *openssh*, or ``ProxyCommand``. It is
             empty if there is no proxy, and None until ``ssh -G`` has answered.
+        direct: False if the node's addresses are valid only behind a port forward. On this side, they could belong to
+            any host, so the node is reached only through other nodes.
     """
 
     name: str
@@ -153,11 +155,17 @@ class NodeEntry:
     host_keys: tuple[str, ...] = ()
     openssh: SshDestination | None = None
     proxy: str | None = None
+    direct: bool = True
 
     @property
     def may_use_proxy(self) -> bool:
         """Whether ``ssh`` may reach the node through a proxy, so that probes from this host take another route."""
         return self.openssh is not None and self.proxy != ""
+
+    @property
+    def is_probed_from_here(self) -> bool:
+        """Whether the node's addresses are valid in this host's network, so that probes reach the same host."""
+        return self.direct and not (self.gateway or self.may_use_proxy)
 
 
 def matching_nodes(name: str, nodes: Iterable[NodeEntry]) -> tuple[NodeEntry, ...]:

@@ -41,6 +41,7 @@ _MINORITY_OPTIONS = ("two_node", "auto_tie_breaker", "last_man_standing", "allow
 """The options of corosync.conf that allow quorum without a majority."""
 
 _SILENT = frozenset({UnreachableReason.TIMEOUT, UnreachableReason.NO_ROUTE})
+_THROUGH_PEERS = "connects only through other nodes, so its probes do not count"
 _BEHIND_PROXY = "connects through a ProxyJump or ProxyCommand, which may itself have failed, so its probes do not count"
 
 
@@ -68,7 +69,7 @@ def probe_targets(entry: NodeEntry, facts: ClusterFacts | None = None) -> Suspec
     return Suspect(
         name=entry.name,
         pve_name=entry.pve_name,
-        from_here=() if entry.gateway or entry.may_use_proxy else tuple(from_here),
+        from_here=tuple(from_here) if entry.is_probed_from_here else (),
         from_peers=tuple(ProbeAddress(endpoint) for endpoint in dict.fromkeys((*links, *direct))),
     )
 
@@ -89,7 +90,9 @@ def build_evidence(
     peers = [node for node in facts.responding_nodes if node.name != entry.name]
     probes = [*_login(entry, facts)]
     vantages = []
-    if entry.gateway:
+    if not entry.direct:
+        vantages.append(Vantage(WORKSTATION, ((ProbeMethod.LOGIN, ""),), _THROUGH_PEERS))
+    elif entry.gateway:
         vantages.append(_behind_gateway(entry, peers))
     elif entry.may_use_proxy:
         vantages.append(Vantage(WORKSTATION, ((ProbeMethod.LOGIN, ""),), _BEHIND_PROXY))
@@ -123,7 +126,7 @@ def build_site_evidence(
     """Return the evidence for a node of another cluster. *facts* are that cluster's, and the probes are this one's."""
     probes = [*(probe for probed in observations.probed.values() for probe in probed.results), *observations.signs]
     # An address behind a gateway or proxy may belong to another host in this cluster's network.
-    probes = [] if entry.gateway or entry.may_use_proxy else probes
+    probes = probes if entry.is_probed_from_here else []
     # Fabric does not connect to a node without a pinned host key, such as one that was listed only after the loss.
     is_tried = entry.openssh is not None or not any(
         is_unpinned(node) for node in facts.nodes if node.name == entry.name

@@ -68,6 +68,8 @@ def direct_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
     The link addresses come last. They are omitted if the node's address is a loopback address: the node is then behind
     a port forward, and on this side of it a link address could belong to any host.
     """
+    if not entry.direct:
+        return ()
     configured = (entry.endpoint, *entry.alternatives)
     if entry.endpoint.is_loopback:
         return configured
@@ -77,7 +79,7 @@ def direct_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
 
 def addresses_from_peers(entry: NodeEntry) -> tuple[Endpoint, ...]:
     """Return the addresses at which another node of the cluster may reach *entry*, link addresses first."""
-    port = SSH_PORT if entry.endpoint.is_loopback else entry.endpoint.port
+    port = SSH_PORT if entry.direct and entry.endpoint.is_loopback else entry.endpoint.port
     links = tuple(Endpoint(address, port) for _, address in entry.links)
     configured = tuple(endpoint for endpoint in (entry.endpoint, *entry.alternatives) if not endpoint.is_loopback)
     return tuple(dict.fromkeys((*links, *configured)))

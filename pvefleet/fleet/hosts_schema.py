@@ -64,6 +64,7 @@ class NodeTable:
     identity: str | None = None
     gateway: str | None = None
     transport: str | None = None
+    direct: bool = True
     bmc: BmcTable | None = None
 
 

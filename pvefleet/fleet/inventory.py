@@ -258,6 +258,7 @@ class _Builder:
             user=_user((*keys, "user"), "root" if stated_user is None else stated_user),
             identity=self._identity(keys, shared.identity if table.identity is None else table.identity),
             gateway=gateway,
+            direct=table.direct,
             bmc=None if table.bmc is None else self._bmc((*keys, "bmc"), table.bmc),
             openssh=openssh,
         )

@@ -72,9 +72,7 @@ def skip_direct_logins(fleet: Fleet, names: Sequence[str]) -> Fleet:
     A login to a dead node takes seconds to time out. The evidence probes check the same addresses in parallel, and any
     response shows that the node is alive. Behind a gateway or proxy, a login is the only available probe.
     """
-    direct = [
-        entry.name for entry in fleet.entries if entry.name in names and not (entry.gateway or entry.may_use_proxy)
-    ]
+    direct = [entry.name for entry in fleet.entries if entry.name in names and entry.is_probed_from_here]
     return _skipping(fleet, {name: _not_tried(name, f"no SSH login to {name} was attempted") for name in direct})
 
 

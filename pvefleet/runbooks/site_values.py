@@ -160,7 +160,7 @@ def site_value(facts: ClusterFacts, table: Standby, entries: Sequence[NodeEntry]
     current = {
         old: guest.vmid for old, guest in taken.items() if guest.vmid not in held or running[guest.vmid].running_on
     }
-    direct = (entry.endpoint for entry in entries if not (entry.gateway or entry.may_use_proxy))
+    direct = (entry.endpoint for entry in entries if entry.is_probed_from_here)
     return SiteValue(
         table.source,
         addresses=tuple(endpoint.host for endpoint in direct if endpoint.host and not endpoint.is_loopback),

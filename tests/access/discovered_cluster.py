@@ -13,6 +13,8 @@ from tests.support.ssh_site import HOST_KEYS, Site
 
 _WRAPPER_ARGUMENTS = 7
 """The number of arguments that the SSH transport puts before the actual command."""
+_OPENSSH_ARGUMENTS = 5
+"""The OpenSSH transport adds another wrapper, which prints its last argument and the exit status."""
 
 
 class Cluster(World):
@@ -30,6 +32,7 @@ class Cluster(World):
         self.vouched: dict[tuple[str, str], str] = {}
         for node in self.nodes.values():
             node.outputs["bmc"] = (0, "\n", "")
+            node.outputs["ssh-connection"] = (0, "\n", "")
         self.servers = {name: site.server(name, command=self._command_handler(name)) for name in self.nodes}
         forwards = {(self.address(name), 22): self.servers[name].endpoint for name in self.nodes}
         for server in self.servers.values():
@@ -67,9 +70,14 @@ class Cluster(World):
             channel = session.channel
             with suppress(OSError, EOFError):
                 script = b"".join(iter(lambda: channel.recv(1 << 20), b""))
-                argv = tuple(shlex.split(session.line)[_WRAPPER_ARGUMENTS:])
+                arguments, end_mark = shlex.split(session.line), ""
+                if arguments[_OPENSSH_ARGUMENTS] == "/bin/sh":
+                    end_mark, arguments = arguments[_OPENSSH_ARGUMENTS - 1], arguments[_OPENSSH_ARGUMENTS:]
+                argv = tuple(arguments[_WRAPPER_ARGUMENTS:])
                 result: CommandResult = WorldConnection(self, name).run(argv, timeout=1.0, stdin=script)
                 channel.sendall(result.stdout.replace(b"10.77.0.", b"127.0.0.1"))
+                if end_mark:
+                    channel.sendall(f"{end_mark}{result.exit}.".encode())
                 channel.sendall_stderr(result.stderr)
                 channel.send_exit_status(result.exit)
                 channel.shutdown_write()

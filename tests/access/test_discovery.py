@@ -5,16 +5,25 @@ The task finds a cluster through one of its nodes, and adds it to hosts.toml wit
 
 from __future__ import annotations
 
+import select
 import shutil
+import socket
 import tomllib
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from pvefleet.access.discovery.command import discover
+from pvefleet.access.discovery.inventory_plan import entry_for
+from pvefleet.access.discovery.logins_command import open_cluster
+from pvefleet.access.discovery.neighbours import Neighbour, Neighbours
 from pvefleet.access.discovery.report import DiscoveryReport, DiscoveryState, Listed
 from pvefleet.app.on_node import empty_fleet
-from pvefleet.core.errors import PvefleetError
+from pvefleet.core.errors import PvefleetError, Unreachable
+from pvefleet.core.inventory import Endpoint, NodeEntry
+from pvefleet.evidence.build_evidence import probe_targets
+from pvefleet.fleet.addresses import direct_addresses
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.ssh.hostkeys import HostKey
@@ -69,14 +78,68 @@ def test_discover_writes_all_members_and_their_host_keys_from_one_node_address(s
                 "identity": "~/id",
                 "nodes": {
                     "pve01": {"address": str(cluster.first.endpoint), "links": ["127.0.0.11"]},
-                    "pve02": {"address": "127.0.0.12", "links": ["127.0.0.12"]},
-                    "pve03": {"address": "127.0.0.13", "links": ["127.0.0.13"]},
+                    "pve02": {"address": "127.0.0.12", "links": ["127.0.0.12"], "direct": False},
+                    "pve03": {"address": "127.0.0.13", "links": ["127.0.0.13"], "direct": False},
                 },
             }
         }
     }
     pinned = dict(line.split(" ", 1) for line in hosts.with_name("known_hosts").read_text().splitlines())
     assert pinned == {name: f"{HOST_KEYS[name].get_name()} {HOST_KEYS[name].get_base64()}" for name in cluster.nodes}
+
+
+@pytest.mark.parametrize("transport", ["fabric", pytest.param("openssh", marks=needs_ssh)])
+def test_addresses_behind_a_port_forward_are_never_dialed_from_the_workstation(
+    site: Site, hosts: Path, transport: str
+) -> None:
+    cluster = Cluster(site, 2)
+    if transport == "openssh":
+        config = site.directory / "config.ssh"
+        config.write_text(f"Host *\n  CertificateFile {site.directory}/none-cert.pub\n{config.read_text()}")
+    with socket.create_server((cluster.address("pve02"), 0)) as stranger:
+        host, port = stranger.getsockname()
+        cluster["pve01"].overrides["ssh-connection"] = (0, f"192.0.2.1 40000 {cluster.address('pve01')} {port}\n", "")
+        cluster.first.behaviour.forwards = {(host, port): cluster.servers["pve02"].endpoint}
+
+        report = run_discover(site, hosts, cluster.first.endpoint)
+
+        member = load_inventory(hosts).nodes[1]
+        assert (member.openssh is not None) == (transport == "openssh")
+        assert report.nodes[1].address == f"{host}:{port} via pve01"
+        assert report.status is not None
+        assert report.status.nodes_read == 2
+        assert probe_targets(member).from_here == ()
+
+        cluster.first.close()
+        fleet = open_cluster(empty_fleet(Environment({}, False)), load_inventory(hosts), "prod")
+        with closing(fleet), pytest.raises(Unreachable, match="no other node served as a jump host"):
+            fleet.nodes[1].run(("true",), timeout=5)
+
+        assert select.select([stranger], [], [], 0)[0] == []
+
+
+@pytest.mark.parametrize(
+    ("dialed", "sshd", "port", "direct"),
+    [
+        (Endpoint("localhost", 2201), None, 22, False),
+        (Endpoint("router.example.net", 2201), Endpoint("10.0.1.11", 22), 22, False),
+        (Endpoint("203.0.113.5", 22), Endpoint("10.0.1.11", 22), 22, False),
+        (Endpoint("192.168.50.11", 2222), Endpoint("192.168.50.11", 2222), 2222, True),
+        (Endpoint("2001:DB8:0::11", 22), Endpoint("2001:db8::11", 22), 22, True),
+        (Endpoint("pve01.example.net", 22), Endpoint("10.0.1.11", 22), 22, True),
+        (Endpoint("10.0.1.11", 2222), None, 2222, True),
+    ],
+    ids=str,
+)
+def test_a_member_is_dialed_directly_unless_the_first_login_was_forwarded(
+    dialed: Endpoint, sshd: Endpoint | None, port: int, direct: bool
+) -> None:
+    first, view = NodeEntry("pve01", "pve01", "", dialed), Neighbours("pve01", "prod", sshd=sshd)
+
+    entry = entry_for(Neighbour("pve02", ((0, "10.0.1.12"),)), first, view)
+
+    assert entry.endpoint == Endpoint("10.0.1.12", port)
+    assert direct_addresses(entry) == ((entry.endpoint,) if direct else ())
 
 
 def discover_error(site: Site, hosts: Path, address: object, **options: object) -> PvefleetError:

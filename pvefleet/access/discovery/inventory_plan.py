@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from ipaddress import ip_address
 from typing import Any
 
 from pvefleet.access.discovery.neighbours import Neighbour, Neighbours
@@ -13,6 +14,7 @@ from pvefleet.core.advice import native_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.inventory import ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry, SshDestination
 from pvefleet.fleet.hosts_editing import HostsChange
+from pvefleet.fleet.ssh.user_config import PROXY_COMMAND
 
 _SSH_PORT = 22
 
@@ -69,12 +71,26 @@ def nodes_at_address(inventory: Inventory, host: str, port: int) -> tuple[NodeEn
     )
 
 
-def entry_for(node: Neighbour, like: NodeEntry, cluster: str, endpoint: Endpoint | None = None) -> NodeEntry:
-    """Return an entry for a node that is not in hosts.toml, with the login settings of the entry *like*.
+def is_forwarded(entry: NodeEntry, view: Neighbours) -> bool:
+    """Check whether the login to *entry*, which has read *view*, has passed through a port forward."""
+    dialed, sshd = entry.endpoint, view.sshd
+    if dialed.is_loopback or not entry.direct:
+        return True
+    if sshd is None or entry.proxy == PROXY_COMMAND:
+        return False
+    if dialed.is_ip and sshd.is_ip and ip_address(dialed.host) != ip_address(sshd.host):
+        return True
+    return dialed.port != sshd.port
+
+
+def entry_for(node: Neighbour, like: NodeEntry, view: Neighbours, endpoint: Endpoint | None = None) -> NodeEntry:
+    """Return an entry for a node that is not in hosts.toml, with the login settings of *like*, which has read *view*.
 
     *endpoint* is the node's address in the user's ssh configuration. If it is given, no other address is used.
     """
-    port = _SSH_PORT if like.endpoint.is_loopback else like.endpoint.port
+    port, forwarded = like.endpoint.port, is_forwarded(like, view)
+    if forwarded:
+        port = view.sshd.port if view.sshd else _SSH_PORT
     hosts = dict.fromkeys(filter(None, (node.ip, *(host for _, host in node.links))))
     endpoints = [endpoint] if endpoint else [Endpoint(host, port) for host in hosts]
     if not endpoints:
@@ -82,13 +98,14 @@ def entry_for(node: Neighbour, like: NodeEntry, cluster: str, endpoint: Endpoint
     return NodeEntry(
         name=node.name,
         pve_name=node.name,
-        cluster=cluster,
+        cluster=view.cluster,
         endpoint=endpoints[0],
         alternatives=tuple(endpoints[1:]),
         links=node.links,
         user=like.user,
         identity=like.identity,
         gateway=like.gateway,
+        direct=endpoint is not None or not forwarded,
     )
 
 
@@ -171,6 +188,8 @@ def hosts_changes(inventory: Inventory, cluster: str, members: Sequence[Member],
                 value = _openssh_addresses(member.entry.openssh, member)
             if member.node.links:
                 value["links"] = _links(member.node.links)
+            if not member.entry.direct:
+                value["direct"] = False
             yield HostsChange(keys, value, _bmc_comment(member))
             continue
         if member.node.links and member.listed.links != member.node.links:

@@ -78,9 +78,17 @@ class Logins(FirstLogin):
 
     def _member_with_openssh(self, entry: NodeEntry, view: Neighbours, user: str) -> NodeEntry:
         """Return the entry of a node that is not in hosts.toml, for a login with ``ssh``."""
-        from pvefleet.fleet.ssh.user_config import resolve_entry
+        from pvefleet.fleet.ssh.user_config import resolve_entry, ssh_settings
 
         host = self._ssh_host(entry.pve_name, view)
+        if not entry.direct:
+            # Only the operator's ssh configuration can provide an address on this side of the port forward.
+            has_address = bool(host) and ssh_settings(SshDestination(host)).endpoint.host != host.lower()
+            if not has_address:
+                own = SshDestination(entry.endpoint.host, entry.endpoint.port, user)
+                return resolve_entry(choice.with_openssh(entry, own))
+            entry = resolve_entry(choice.with_openssh(entry, SshDestination(host, 0, user)))
+            return replace(entry, direct=True, alternatives=())
         port = entry.endpoint.port if self.typed.port and entry.endpoint.port == self.typed.port else 0
         addresses = (entry.endpoint, *entry.alternatives) if host else entry.alternatives
         entry = resolve_entry(choice.with_openssh(entry, SshDestination(host or entry.endpoint.host, port, user)))
@@ -151,10 +159,10 @@ class Logins(FirstLogin):
         elif is_first:
             entry = replace(first, name=node.name, pve_name=node.name, cluster=view.cluster, links=node.links)
         elif first.openssh:
-            entry = self._member_with_openssh(rules.entry_for(node, first, view.cluster), view, first.openssh.user)
+            entry = self._member_with_openssh(rules.entry_for(node, first, view), view, first.openssh.user)
         else:
             configured = ssh_settings(SshDestination(node.name)).endpoint
-            entry = rules.entry_for(node, first, view.cluster, configured if configured.host != node.name else None)
+            entry = rules.entry_for(node, first, view, configured if configured.host != node.name else None)
         if first.openssh and first.openssh.prompts:
             entry = choice.with_prompts(entry if entry.openssh else self.listed_with_openssh(entry))
         if is_first:

@@ -8,6 +8,7 @@ from typing import Any
 
 from parsers.errors import ParseError
 from pvefleet.core.errors import NotUnderstood, Refused, TimedOut
+from pvefleet.core.inventory import Endpoint
 from pvefleet.core.node_name import node_name
 from pvefleet.facts.cluster import NodeReading, facts_script
 from pvefleet.facts.host import machine
@@ -33,6 +34,7 @@ SOURCES = (
     *(source for source in pmxcfs.SOURCES if source.name == "members"),
     Source("host-keys", _HOST_KEYS, 2, needs_pmxcfs=True, quick=True),
     Source("bmc", _BMC, 4),
+    Source("ssh-connection", 'echo "${SSH_CONNECTION-}"', 2, quick=True),
 )
 SCRIPT = facts_script(SOURCES)
 
@@ -62,6 +64,7 @@ class Neighbours:
         nodes: every node in that file, including this one.
         host_keys: the known host keys of each node, as type and base64.
         bmc: the address of this node's BMC; empty if it is unknown.
+        sshd: the address and port at which the login has arrived on the node; None if unknown, as under sudo.
     """
 
     name: str
@@ -70,6 +73,7 @@ class Neighbours:
     nodes: tuple[Neighbour, ...] = ()
     host_keys: Mapping[str, tuple[str, ...]] | None = None
     bmc: str = ""
+    sshd: Endpoint | None = None
 
 
 def parse_neighbours(reading: NodeReading, contacted_as: str) -> Neighbours:
@@ -110,6 +114,7 @@ def parse_neighbours(reading: NodeReading, contacted_as: str) -> Neighbours:
         nodes=tuple(Neighbour(node.name, node.addresses, ips.get(node.name, "")) for node in conf.nodes if node.name),
         host_keys=answers.read("host-keys", "/etc/pve/nodes/*/ssh_known_hosts", _host_keys).or_none,
         bmc=_bmc(answers),
+        sshd=answers.read("ssh-connection", "SSH_CONNECTION", _sshd).or_none,
     )
 
 
@@ -130,6 +135,13 @@ def _host_keys(text: str) -> Mapping[str, tuple[str, ...]]:
         if key not in keys.get(node, ()):
             keys[node] = (*keys.get(node, ()), key)
     return keys
+
+
+def _sshd(text: str) -> Endpoint | None:
+    match text.split():
+        case [_, _, host, port] if port.isdecimal():
+            return Endpoint(host, int(port))
+    return None
 
 
 def _bmc(answers: Answers) -> str:

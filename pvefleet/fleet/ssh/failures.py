@@ -101,6 +101,11 @@ class LoginFailure:
 CONNECTION_REFUSED = LoginFailure(Reason.REFUSED, "connection refused (sshd is not listening)")
 KEY_REJECTED = LoginFailure(Reason.AUTH_REJECTED, "SSH key rejected (permission denied)")
 JUMP_FAILED = LoginFailure(Reason.NO_ROUTE, "the jump host could not connect to this address")
+NO_DIRECT_ROUTE = LoginFailure(
+    Reason.NOT_TRIED,
+    "hosts.toml allows no direct connection (direct = false), and no other node served as a jump host",
+    "forward a port to {node}, then set its address in hosts.toml and remove direct = false",
+)
 JUMP_PROHIBITED = LoginFailure(Reason.NO_ROUTE, "the jump host does not allow TCP forwarding (AllowTcpForwarding)")
 
 TIMEOUT_FAILURES = {
@@ -117,8 +122,9 @@ def unreachable(node: str, failures: list[tuple[str, LoginFailure]]) -> Unreacha
     """Combine the failures of all routes into one error.
 
     *failures* are pairs of a route (``host:port`` or ``host:port via PEER``) and its failure, in the order tried.
-    There must be at least one.
+    There are none if the node has no route.
     """
+    failures = failures or [("", NO_DIRECT_ROUTE)]
     worst_route, worst = min(failures, key=lambda item: _BY_RELEVANCE.index(item[1].reason))
     others = [route for route, _ in failures if route != worst_route]
     also = f" (also tried: {', '.join(others)})" if others and worst.reason not in FINAL_REASONS else ""

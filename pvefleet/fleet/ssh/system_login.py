@@ -53,7 +53,7 @@ def direct_routes(entry: NodeEntry, inventory: Inventory) -> tuple[SshRoute, ...
     keywords = ssh_keywords()
     jump_hosts = tuple(replace(hop, config=UserConfig(hop.endpoint.host, keywords)) for hop in jump_hosts)
     config = UserConfig(entry.openssh.host, keywords, entry.openssh.port, proxy=entry.proxy or "")
-    if entry.proxy == PROXY_COMMAND:
+    if entry.proxy == PROXY_COMMAND and entry.direct:
         # The command may ignore the address, or accept only its own names.
         addresses = (entry.endpoint, *entry.alternatives)
     targets = (
@@ -125,7 +125,9 @@ def log_in(
                 retried.append(master.route)
                 waiting.append(master.route)
         failures |= {master.via: master.failure for master in running}
-        raise unreachable(entry.name, list(failures.items()) or [("", TIMEOUT_FAILURES[LoginStage.CONNECTING])])
+        if entry.direct and not failures:
+            raise unreachable(entry.name, [("", TIMEOUT_FAILURES[LoginStage.CONNECTING])])
+        raise unreachable(entry.name, list(failures.items()))
     except OSError as error:
         raise cannot_start("ssh", error) from error
     finally:

@@ -199,7 +199,8 @@ class SystemSshNode:
         self.connecting = False
         if not self._rejected_key.allows_detour():
             return None
-        return self._peers.detours(self.entry, direct_routes(self.entry, self._inventory)[0].hops[-1])
+        target = direct_routes(replace(self.entry, direct=True), self._inventory)[0].hops[-1]
+        return self._peers.detours(self.entry, target)
 
     def _run_via_master(
         self, master: SshMaster, command: CommandErrors, argv: tuple[str, ...], stdin: bytes
@@ -321,6 +322,8 @@ def find_working_hops(
         # An interactive ssh can still prompt for a passphrase or password.
         proxy_may_prompt = error.reason is UnreachableReason.GATEWAY and entry.openssh and entry.openssh.prompts
         if error.reason not in (UnreachableReason.KEY_FILE, UnreachableReason.AUTH_REJECTED) and not proxy_may_prompt:
+            raise
+        if not entry.direct:
             raise
         master = None
     finally:

@@ -30,7 +30,7 @@ def find_working_route(
     Raises:
         NodeError: no route works, or the login is rejected.
     """
-    if not entry.gateway and _needs_passphrase(entry.identity):
+    if entry.direct and not entry.gateway and _needs_passphrase(entry.identity):
         vias = {entry.name: find_host_key_and_route(entry, seconds=seconds)[1]}
     else:
         others = tuple(peer for peer in peers if peer.name != entry.name)
