@@ -125,8 +125,15 @@ def command_counts(stage: Stage) -> Counter[str]:
 
 
 def cluster_state(stage: Stage) -> str:
-    """Return the current state of the cluster model as comparable text."""
-    return _normalize(stage, stage.world.fingerprint)
+    """Return the current state of the cluster model as comparable text.
+
+    A resume takes time, so each node's uptime and clock are replaced by the time of its boot.
+    """
+
+    def boot_time(times: re.Match[str]) -> str:
+        return f"booted={round(float(times[2]) - float(times[1]), 2)}"
+
+    return _normalize(stage, re.sub(r"uptime=([\d.]+), clock=(-?[\d.]+)", boot_time, stage.world.fingerprint))
 
 
 def _normalize(stage: Stage, text: str) -> str:
