@@ -14,7 +14,6 @@ from pvefleet.core.advice import native_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.inventory import ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry, SshDestination
 from pvefleet.fleet.hosts_editing import HostsChange
-from pvefleet.fleet.ssh.user_config import PROXY_COMMAND
 
 _SSH_PORT = 22
 
@@ -76,7 +75,8 @@ def is_forwarded(entry: NodeEntry, view: Neighbours) -> bool:
     dialed, sshd = entry.endpoint, view.sshd
     if dialed.is_loopback or not entry.direct:
         return True
-    if sshd is None or entry.proxy == PROXY_COMMAND:
+    # A proxy may choose the address by itself, for all members alike.
+    if sshd is None or entry.proxy:
         return False
     if dialed.is_ip and sshd.is_ip and ip_address(dialed.host) != ip_address(sshd.host):
         return True
