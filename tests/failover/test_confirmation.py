@@ -57,7 +57,6 @@ def plan_with_loss(directory: Path, seconds: int, *, rpo: float | None = None, d
     world = make_failover_world()
     world.changed_at, world.ha.lrm_ages["pve02"] = int(NOW) - down_for, down_for
     world.guest(100, {"pve03": seconds - down_for})
-    world.conf_changed_at[100] = int(NOW) - seconds
     failover = replace(FAILOVER, wish=replace(FAILOVER.wish, most_lost=rpo))
     return plan_failover(stage_with_dead_node(directory, world).process("one"), failover)
 

@@ -43,7 +43,6 @@ def world_with(text: str, *, replica_age: int, has_job: bool = True) -> World:
     """Return a cluster whose dead node has VM 100, with a replica on pve03."""
     world = make_failover_world()
     world.guest(100, {"pve03": replica_age}, text)
-    world.conf_changed_at[100] = FAILED_AT - replica_age
     if not has_job:
         world.cfg = ""
     return world

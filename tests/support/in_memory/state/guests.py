@@ -20,13 +20,16 @@ from pvefleet.facts.guests import marks as guest_marks
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
-from tests.support.in_memory.node import STARTALL, Answer, WorldNode
+from tests.support.in_memory.node import NOW, STARTALL, Answer, WorldNode
 from tests.support.in_memory.state.machine_states import machine_states_answer
 
 Place = tuple[str, str, int]
 """The location of a guest configuration: the node, ``qemu`` or ``lxc``, and the VMID."""
 
 CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
+
+
+LONG_AGO = int(NOW) - 1000 * 86400
 
 
 def archive(files: Iterable[tuple[Place, str]], changed_at: Mapping[int, int] | None = None) -> bytes:
@@ -36,7 +39,7 @@ def archive(files: Iterable[tuple[Place, str]], changed_at: Mapping[int, int] | 
         for (node, kind, vmid), text in files:
             content = text.encode()
             member = tarfile.TarInfo(f"nodes/{node}/{CONFIG_DIRECTORIES[kind]}/{vmid}.conf")
-            member.size, member.mtime = len(content), (changed_at or {}).get(vmid, 0)
+            member.size, member.mtime = len(content), (changed_at or {}).get(vmid, LONG_AGO)
             tar.addfile(member, io.BytesIO(content))
     compressor = zlib.compressobj(1, wbits=31)
     return compressor.compress(packed.getvalue()) + compressor.flush()
@@ -61,7 +64,7 @@ class Guests:
         self.own: dict[str, Copy] = {}
         self.user_cfg = ""
         self.conf_changed_at: dict[int, int] = {}
-        """The Unix time at which each guest's configuration was last written. It is unknown for other guests."""
+        """The Unix time at which each guest's configuration was last written. The default is ``LONG_AGO``."""
         self.tasks: dict[str, list[str]] = {}
         """The UPIDs of the running tasks, by node."""
         self.finished_tasks: dict[str, list[str]] = {}
