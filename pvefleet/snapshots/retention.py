@@ -6,7 +6,7 @@ newest of each period, counts only periods that have a snapshot, and skips what 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from datetime import datetime, tzinfo
 
@@ -89,31 +89,16 @@ def expired_snapshots(
 
 def _kept_indexes(ordered: Sequence[DatedSnapshot], keep: Keep, zone: tzinfo) -> set[int]:
     """Return the indexes in *ordered* of the snapshots that a count-based rule keeps."""
-    count = len(ordered)
     times = [datetime.fromtimestamp(snapshot.at, zone) for snapshot in ordered]
-    kept = set(range(max(0, count - keep.last), count))
-    decided = set(kept)
-    rules: tuple[tuple[int, Callable[[datetime], Hashable]], ...] = (
-        (keep.hourly, hour),
-        (keep.daily, day),
-        (keep.weekly, week),
-        (keep.monthly, month),
-    )
-    for limit, period in rules:
-        if not limit:
-            continue
-        covered = {period(times[index]) for index in kept}
-        new_periods: set[Hashable] = set()
-        for index in range(count - 1, -1, -1):
-            if index in decided:
-                continue
-            own_period = period(times[index])
-            if own_period in covered:
-                continue
-            if own_period not in new_periods:
-                if len(new_periods) >= limit:
-                    break
-                new_periods.add(own_period)
-                kept.add(index)
-            decided.add(index)
+    newest_first = list(reversed(range(len(ordered))))
+    kept, undecided = set(newest_first[: keep.last]), newest_first[keep.last :]
+    for limit, period in ((keep.hourly, hour), (keep.daily, day), (keep.weekly, week), (keep.monthly, month)):
+        newest_by_period: dict[Hashable, int] = {}
+        for index in undecided:
+            newest_by_period.setdefault(period(times[index]), index)
+        for index in kept:
+            newest_by_period.pop(period(times[index]), None)
+        chosen = dict(list(newest_by_period.items())[:limit])
+        kept.update(chosen.values())
+        undecided = [index for index in undecided if period(times[index]) not in chosen]
     return kept
