@@ -25,6 +25,7 @@ ALLOWED = [
     (STORAGE, "\tprune-backups keep-last=3,keep-daily=7\r"),
     ("/etc/corosync/corosync.conf", "  token: 3000"),
     ("/etc/fstab", "192.0.2.9:/export /mnt/nas nfs4 vers=4.2,_netdev 0 0"),
+    ("/etc/ssh/sshd_config", "AuthorizedKeysFile /etc/ssh/pvefleet/authorized_keys.%u .ssh/authorized_keys"),
     ("/etc/ssh/sshd_config.d/site.conf", "Match User root Address 192.0.2.0/24"),
     ("/etc/pve/firewall/cluster.fw", "|IN SSH(ACCEPT) -source +dc/office -log nolog"),
 ]

@@ -15,10 +15,12 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 from parsers import corosync_conf, pmxcfs_members
 from parsers.errors import ParseError
 from pvefleet.core.errors import UsageError
+from pvefleet.core.formatting import count
 from pvefleet.core.node import Outcome
 from pvefleet.facts.backup.jobs import jobs_output
 from pvefleet.facts.cluster import NodeReading, RawFacts
@@ -103,7 +105,21 @@ def _facts_from_backup(saved: Mapping[str, SavedFile]) -> RawFacts:
     pve = {name.removeprefix(_PVE): data for name, data in files.items() if name.startswith(_PVE)}
     outputs = {"conf-local": files.get("etc/corosync/corosync.conf"), **dict(_source_outputs(pve, node, int(at)))}
     outputs["pveversion"] = str(manifest["pve"]).encode() or None
-    return _raw_facts({name: Answer(0, data, b"") for name, data in outputs.items() if data is not None}, node, at)
+    answers = {name: Answer(0, data, b"") for name, data in outputs.items() if data is not None}
+    caveats = tuple(_withheld_guest_options(manifest))
+    return replace(_raw_facts(answers, node, at), saved_copy=SavedCopy(caveats=caveats))
+
+
+def _withheld_guest_options(manifest: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a caveat if a download without secrets lacks options of guests, which reports would take for unset."""
+    vmids = [
+        guest[3]
+        for file in manifest.get("withheld", ())
+        if (guest := _GUEST.fullmatch(file["path"].removeprefix(_PVE)))
+        and any(setting["name"] != "description" for setting in file["settings"])
+    ]
+    if vmids:
+        yield f"not checked: the options that the download has withheld, of {count(len(vmids), 'guest')}"
 
 
 def _facts_from_copy(saved: SavedFiles, path: Path) -> RawFacts:

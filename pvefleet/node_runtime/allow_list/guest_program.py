@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import re
-import sys
 import tarfile
 import zlib
 from collections.abc import Callable
@@ -72,12 +71,14 @@ def allowed_backup_configs(output: bytes) -> bytes:
 
 def compress_archive(with_snapshot_descriptions: bool, named_guest: str) -> None:
     """Act as tar's compression program. The lowest level is worthwhile, because thousands of files are similar."""
-    archive = allowed_archive(
-        sys.stdin.buffer.read(), with_snapshot_descriptions=with_snapshot_descriptions, named_guest=named_guest
-    )
-    sys.stdout.buffer.write(zlib.compress(archive, 1, wbits=31))
+    with open(0, "rb") as source, open(1, "wb") as output:
+        archive = allowed_archive(
+            source.read(), with_snapshot_descriptions=with_snapshot_descriptions, named_guest=named_guest
+        )
+        output.write(zlib.compress(archive, 1, wbits=31))
 
 
 def print_backup_configs() -> None:
     """Filter standard input with :func:`allowed_backup_configs`."""
-    sys.stdout.buffer.write(allowed_backup_configs(sys.stdin.buffer.read()))
+    with open(0, "rb") as source, open(1, "wb") as output:
+        output.write(allowed_backup_configs(source.read()))

@@ -25,11 +25,12 @@ FSTAB = Format(
 SSH = Format(
     (
         r"(?i)[ \t]*(?:Include|Host|Port|ListenAddress|AddressFamily|HostKey|Ciphers|MACs|\w+Algorithms|UsePAM"
-        r"|\w+Authentication|AuthenticationMethods|PermitRootLogin|(?:Allow|Deny)(?:Users|Groups)|AuthorizedKeysFile"
+        r"|\w+Authentication|AuthenticationMethods|PermitRootLogin|(?:Allow|Deny)(?:Users|Groups)"
         r"|StrictModes|ClientAlive\w+|ServerAlive\w+|Max(?:Startups|Sessions|AuthTries)|LoginGraceTime|UseDNS|LogLevel"
         r"|(?:X11|AllowTcp|AllowStreamLocal|AllowAgent|Disable)Forwarding|PrintMotd|(?:Accept|Send)Env|HashKnownHosts"
         rf"|StrictHostKeyChecking|ConnectTimeout|IdentityFile|(?:User|Global)KnownHostsFile)[ \t=]+{WORDS}",
         rf"(?i)[ \t]*Match(?:[ \t]+(?:all|(?:User|Group|Host|(?:Local)?Address|LocalPort)[ \t]+{WORD}))+",
+        r"(?i)[ \t]*AuthorizedKeysFile[ \t][\w./% \t-]+",
         rf"(?i)[ \t]*Subsystem[ \t]+sftp[ \t]+{WORD}",
     ),
     r"(?i)[ \t]*(\w+Command|SetEnv|Banner|ProxyJump|User)[ \t=]+",

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import sys
-
 from pvefleet.node_runtime.allow_list.cluster_formats import STORAGE
 from pvefleet.node_runtime.allow_list.lines import allowed_text
 
 
 def print_storages() -> None:
     """Filter standard input."""
-    sys.stdout.buffer.write(allowed_text(STORAGE, sys.stdin.buffer.read()))
+    with open(0, "rb") as source, open(1, "wb") as output:
+        output.write(allowed_text(STORAGE, source.read()))

@@ -100,6 +100,13 @@ def test_download_keeps_the_permitted_lines_and_reports_the_others(tmp_path: Pat
     assert f"{GUEST}: description, args" in screens(report)[0]
 
 
+@pytest.mark.parametrize(("text", "caveats"), [("#a note\nmemory: 512\n", 0), ("args: -cpu host\nmemory: 512\n", 1)])
+def test_offline_report_says_that_withheld_options_were_not_checked(tmp_path: Path, text: str, caveats: int) -> None:
+    report, _ = download(tmp_path, {GUEST: text})
+
+    assert len(offline.load(Path(report.nodes[0].fetched))[0].saved_copy.caveats) == caveats
+
+
 def test_options_below_an_unknown_line_do_not_join_the_previous_section(tmp_path: Path) -> None:
     known = "iface eth0 inet manual\n"
     _, opened = download(tmp_path, {"etc/network/interfaces": f"{known}iface $NIC inet static\n\taddress 10.0.0.1/8\n"})
