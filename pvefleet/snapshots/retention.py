@@ -93,12 +93,13 @@ def _kept_indexes(ordered: Sequence[DatedSnapshot], keep: Keep, zone: tzinfo) ->
     newest_first = list(reversed(range(len(ordered))))
     kept, undecided = set(newest_first[: keep.last]), newest_first[keep.last :]
     for limit, period in ((keep.hourly, hour), (keep.daily, day), (keep.weekly, week), (keep.monthly, month)):
+        periods = [period(time) for time in times]
         newest_by_period: dict[Hashable, int] = {}
         for index in undecided:
-            newest_by_period.setdefault(period(times[index]), index)
+            newest_by_period.setdefault(periods[index], index)
         for index in kept:
-            newest_by_period.pop(period(times[index]), None)
+            newest_by_period.pop(periods[index], None)
         chosen = dict(list(newest_by_period.items())[:limit])
         kept.update(chosen.values())
-        undecided = [index for index in undecided if period(times[index]) not in chosen]
+        undecided = [index for index in undecided if periods[index] not in chosen]
     return kept
