@@ -103,6 +103,8 @@ def _command(key: Key, value: Value | None, lines: tuple[str, ...]) -> str:
         return f"cat /etc/pve/nodes/*/*/{key.name}.conf"
     if key.kind is ItemKind.KERNEL:
         return "cat /proc/cmdline"
+    if value.size is None:
+        return ""  # It is a directory, a link or a special file.
     return shlex.join(("cat", "-v", key.name))  # A binary file must not garble the terminal.
 
 

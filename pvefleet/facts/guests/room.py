@@ -102,7 +102,10 @@ _MAPPINGS = f"""
 for kind in {" ".join(_KINDS)}; do
   [ -e "/etc/pve/mapping/$kind.cfg" ] || continue
   text=$({read_once("/etc/pve/mapping/")}"$kind.cfg") || exit
-  printf '%s\\n' "$text" | sed -nE "s/^([A-Za-z][^ ]*|\\s+(map|live-migration-capable)\\b.*)\\s*\\$/$kind &/p"
+  # Only the names, the nodes and one flag are sent, because descriptions are free text.
+  printf '%s\\n' "$text" | sed -nE \\
+    -e "s/^([A-Za-z][A-Za-z0-9_-]*|\\s+live-migration-capable(\\s+\\w+)?)\\s*\\$/$kind &/p" \\
+    -e "s/^\\s+map\\s+(.*,)?(node=[A-Za-z0-9.-]+).*/$kind  map \\2/p"
 done
 """
 

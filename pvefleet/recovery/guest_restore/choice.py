@@ -31,6 +31,7 @@ from pvefleet.guests.backup import hold
 from pvefleet.guests.backup.backups import job_coverage
 from pvefleet.guests.backup.restore_points import restore_points
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.node_runtime.allow_list.lines import without_digits
 from pvefleet.recovery.guest_restore.options import RestoreOptions, format_time
 
 READS = frozenset({GUESTS, GUEST_CONFIGS, BACKUP_JOBS, RESTORE_POINTS}) | hold.READS
@@ -220,7 +221,8 @@ def choose_backups(
 
 def planning_options(conf: GuestConf | None) -> Options:
     """Return the options that a plan needs, and that may be stored in a run journal."""
-    return tuple(option for option in conf.options if _PLANNING_OPTION.fullmatch(option[0])) if conf else ()
+    options = conf.options if conf else ()
+    return tuple((key, without_digits(value)) for key, value in options if _PLANNING_OPTION.fullmatch(key))
 
 
 def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) -> ChosenBackup:
