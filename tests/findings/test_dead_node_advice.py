@@ -136,7 +136,9 @@ def test_the_status_advises_a_failover_of_ha_resources_while_ha_is_disarmed(mode
     world = awaiting_recovery()
     world.ha.manager["disarm"] = {"state": "disarmed", "mode": mode}
 
-    assert node_down("cluster.status", world, tmp_path).advice[0].task == "guest.failover"
+    tasks = [step.task for step in node_down("cluster.status", world, tmp_path).advice if step.command]
+    assert tasks[0] == "replication.disable"
+    assert "guest.failover" in tasks
 
 
 @pytest.mark.parametrize(("state", "wanted"), [("stopped", "disabled"), ("freeze", "started")])
@@ -147,7 +149,9 @@ def test_the_status_advises_a_failover_of_a_disabled_or_frozen_resource(
     world.vm(140, "pve02", "memory: 128\n")
     world.add("vm:140", "pve02", state=state, wanted=wanted, running=False)
 
-    assert node_down("cluster.status", world, tmp_path).advice[0].task == "guest.failover"
+    tasks = [step.task for step in node_down("cluster.status", world, tmp_path).advice if step.command]
+    assert tasks[0] == "replication.disable"
+    assert "guest.failover" in tasks
 
 
 def left_to_ha(*, state: str = "started", seconds: int = 600) -> World:

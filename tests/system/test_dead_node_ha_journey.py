@@ -84,7 +84,7 @@ def test_last_lines_protect_the_data_of_recovered_ha_guests_and_bring_them_home(
         rescue = operator.reach(lambda: not_running_on(lab, *SURVIVORS))
         print(rescue)
         write(lab, "rescued")
-        # While a run still tries to reach the dead node, the status advises the runbook, which waits for that run.
+        # A run that still tries to reach the dead node would make the operator wait for longer than its timeout.
         for node in SURVIVORS:
             shell(lab, node, _AWAIT_FAILED_RUNS, seconds=300)
         protection = operator.follow()
@@ -103,5 +103,5 @@ def test_last_lines_protect_the_data_of_recovered_ha_guests_and_bring_them_home(
             assert [read(lab, node, disk(guest)) for node in lab.names] == [["replicated", "rescued", "home"]] * 3
         assert workstation.until().findings == []
         assert len(rescue.commands) <= MAX_COMMANDS
-        assert sum("replication.disable" in command for command in protection.commands) == 1
+        assert sum("replication.disable" in command for command in (*rescue.commands, *protection.commands)) == 1
         assert len(way_back.commands) <= 1 + MAX_COMMANDS
