@@ -46,7 +46,8 @@ def shell(script: str, stdin: bytes, timeout: float = HANG_TIMEOUT_SECONDS) -> C
 
 def test_an_echoed_binding_key_is_not_stored(tmp_path: Path) -> None:
     """Before pve-manager 9.1.2, pvenode prints each answer after its prompt, even if the input is a pipe."""
-    for name, text in {"pvenode": "cat >&2", "curl": "echo termsOfService externalAccountRequired:true"}.items():
+    meta = '{"termsOfService": "https://ca.invalid/terms", "externalAccountRequired": true}'
+    for name, text in {"pvenode": "cat >&2", "pvesh": f"echo '{meta}'"}.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
         (tmp_path / name).chmod(0o755)
     procedure = RegisterAcmeAccount(account="bound", contact="a@example.com", directory="https://ca.invalid/d", eab="f")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,8 @@ COMMANDS = (
     ("guest.list",),
     ("snapshot.list", "--guests", "@all"),
 )
+FREE_TEXT = re.compile(r'("(?:comment|description)": )"(.*)"')
+"""A report shows these texts on request, but a recording does not have them."""
 
 
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command[0])
@@ -39,7 +42,9 @@ def test_replay_reproduces_the_recorded_json_report_byte_for_byte(
 
     is_log = command[0] in ("cluster.logs", "replication.log")
     note = f"note  the log in {directory} is not filtered and may contain secrets\n" if is_log else ""
-    assert (replayed.exit, replayed.out, note + replayed.err) == (recorded.exit, recorded.out, recorded.err)
+    assert (replayed.exit, note + replayed.err) == (recorded.exit, recorded.err)
+    assert FREE_TEXT.sub(r"\1", replayed.out) == FREE_TEXT.sub(r"\1", recorded.out)
+    assert all(re.fullmatch(r"|<withheld>|<redacted-\d+>", text) for _, text in FREE_TEXT.findall(replayed.out))
     assert recorded.document["kind"]
 
 
