@@ -46,7 +46,8 @@ def main() -> int:
     """Return the command's exit status, as a shell reports it."""
     # The signal also reaches the command, whose last output must still be passed on.
     signal.signal(signal.SIGTERM, lambda *_: None)
-    secret_input = sys.stdin.buffer.read()
+    with open(0, "rb") as standard_input:
+        secret_input = standard_input.read()
     secrets = secrets_of(secret_input)
     # With pipes, a daemon that the command starts would block this program, or die when this program exits.
     with os.fdopen(os.memfd_create("input"), "w+b") as source, os.fdopen(os.memfd_create("output"), "ab") as output:

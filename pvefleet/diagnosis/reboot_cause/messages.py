@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 from collections.abc import Callable
 
 from pvefleet.facts.task_logs import without_options
@@ -102,10 +101,3 @@ def _filter_entry(line: str, admit: Admit) -> str:
 def filter_cluster_log(text: str) -> str:
     """Filter the messages in /etc/pve/.clusterlog."""
     return _CLUSTER_LOG_MESSAGE.sub(lambda match: match[1] + recognized_part("cluster log", match[2]), text)
-
-
-def main(log: str) -> None:
-    """Copy a *log*, ``journal`` or ``cluster``, from standard input to standard output."""
-    text = sys.stdin.buffer.read().decode(errors="replace")
-    filtered = filter_journal(text, shown_part) if log == "journal" else filter_cluster_log(text)
-    sys.stdout.buffer.write(filtered.encode())

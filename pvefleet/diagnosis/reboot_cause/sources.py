@@ -13,7 +13,7 @@ from parsers import journal_json, pmxcfs_clusterlog
 from parsers.errors import ParseError
 from pvefleet.core.bmc import BmcLog
 from pvefleet.core.ipmi_sel import LIST_EVENTS, READ_CLOCK, parse_sel
-from pvefleet.diagnosis.reboot_cause import messages
+from pvefleet.diagnosis.reboot_cause import filter_program, messages
 from pvefleet.diagnosis.reboot_cause.report import Event, Origin
 from pvefleet.facts.host.kernel_messages import KEYWORDS
 from pvefleet.facts.pve import database_error
@@ -53,7 +53,7 @@ search() {{
 
 def _filtered(shell: str, log: str) -> str:
     """Return shell code that prints the output of *shell* through the allow list, or fails as *shell* does."""
-    program = shlex.quote(python_program(messages.__name__, f"main({log!r})\n"))
+    program = shlex.quote(python_program(filter_program.__name__, f"main({log!r})\n"))
     return f'log=$(\n{shell}\n) || exit\n[ -z "$log" ] || printf \'%s\\n\' "$log" | python3 -ISBc {program}\n'
 
 
