@@ -123,7 +123,7 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
             note = " ".join(plain)
             act = Command(premise.node, argv, _COMMAND_TIMEOUT, note=note, may_refuse=True, stdin_prompt=_EAB)
         else:
-            act = Command(premise.node, plain, _COMMAND_TIMEOUT, b"y\n")
+            act = Command(premise.node, plain, _COMMAND_TIMEOUT, b"y\n", public_stdin=True)
         step = ActionStep(
             id=f"register/{self.account}",
             title=f"register ACME account {self.account} at {self.directory} and accept the CA's terms of service",

@@ -12,7 +12,7 @@ from tests.support.in_memory.world import World
 
 def test_guest_list_reports_an_invalid_configuration_line_and_keeps_the_other_options() -> None:
     world = World(3)
-    world.vm(100, "pve01", "this is no option\nmemory: 1024\n", status="running")
+    world.vm(100, "pve01", "Memory: kiwi\nmemory: 1024\n", status="running")
     world.vm(101, "pve01")
 
     report = list_guests(world)
@@ -25,7 +25,7 @@ def test_guest_list_reports_an_invalid_configuration_line_and_keeps_the_other_op
         "pve01",
     )
     assert codes_and_subjects(report) == [("GST-W-0003", "100")]
-    assert report.findings[0].evidence == ("qemu-server/100.conf on pve01, line 2: 'this is no option'",)
+    assert report.findings[0].evidence == ("qemu-server/100.conf on pve01, line 2: 'Memory: <withheld>'",)
     assert report.exit_code is ExitCode.WARNING
     assert list_guests(world, "101").findings == ()
     assert list_guests(world, "101").exit_code is ExitCode.OK
@@ -52,7 +52,7 @@ def test_guest_list_reports_an_unparsable_configuration_and_still_lists_the_othe
     assert guest_row(report, 101).memory_mib == 512
     assert codes_and_subjects(report) == [("GST-W-0003", "100")]
     assert report.findings[0].evidence == (
-        "qemu-server/100.conf on pve01, line 1: expected an option, a section or a comment: 'this is no option'",
+        "qemu-server/100.conf on pve01, line 1: expected an option, a section or a comment",
     )
     assert report.exit_code is ExitCode.NOT_UNDERSTOOD
 

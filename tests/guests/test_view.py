@@ -7,6 +7,7 @@ import json
 
 import pytest
 
+from pvefleet.facts.guests.configs import SNAPSHOT_DESCRIPTIONS
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.listing import snapshot_list
@@ -81,7 +82,7 @@ def test_snapshot_list_prints_the_expected_tree_at_80_columns(monkeypatch: pytes
     world = sample_world()
     world.task("pve02", "vzdump", 101)
 
-    assert render(snapshot_list(world.guest_facts(), parse("@all")), monkeypatch) == (
+    assert render(snapshot_list(world.guest_facts(SNAPSHOT_DESCRIPTIONS), parse("@all")), monkeypatch) == (
         """\
 OK  lab: 3 of 3 nodes, no problems found with snapshots
 

@@ -43,6 +43,7 @@ WITHHELD = [
     (VM, "memory: 512 # kiwi", "memory: 512 #<withheld>", "memory: 512"),
     (VM, "memory: 512\rkiwi", "memory: <withheld>", None),
     (VM, "the login is kiwi", "<withheld>", None),
+    (CT, "lxc.hook.mount: /bin/a kiwi", "lxc.hook.mount: /bin/a <withheld>", "lxc.hook.mount: /bin/a "),
     (CT, "lxc.environment.runtime: PIN=kiwi", "lxc.environment.runtime: <withheld>", None),
     (
         CT,

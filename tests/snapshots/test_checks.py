@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from parsers import guest_conf, guest_listsnapshot
 from pvefleet.core.errors import ExitCode, UnreachableReason
+from pvefleet.facts.guests.configs import SNAPSHOT_DESCRIPTIONS
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.listing import snapshot_list, walk_snapshot_tree
@@ -22,7 +23,7 @@ NOW = 1_795_231_264
 
 
 def list_snapshots(world: World, selector: str = "@all") -> SnapshotListReport:
-    return snapshot_list(world.guest_facts(states=False), parse(selector))
+    return snapshot_list(world.guest_facts(SNAPSHOT_DESCRIPTIONS, states=False), parse(selector))
 
 
 def codes(report: SnapshotListReport) -> list[tuple[str, str]]:

@@ -42,7 +42,7 @@ def test_join_without_an_existing_cluster_is_refused_and_suggests_cluster_create
     result = blank_operator.fab("-H", "pve01,pve02", "cluster.join", "--yes")
 
     assert result.exit == 3
-    assert "fab -H pve01 cluster.create lab" in result.err
+    assert "fab -H pve03 cluster.create lab" in result.err
 
 
 @pytest.mark.story("cluster.create")

@@ -11,6 +11,7 @@ show() {
   [ -f "$1" ] && [ ${#2} -lt 5 ] || return 0
   echo "#in $1"
   while read key value || [ -n "$key" ]; do
+    case $value in *[[:blank:]]'#'*) value="${value%%[[:blank:]]#*} #" ;; esac
     case $key in
     source) for file in $value; do show "$file" "$2+"; done; echo "#in $1" ;;
     source-directory)

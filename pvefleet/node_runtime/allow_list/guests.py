@@ -32,6 +32,7 @@ GUEST = Format(
         rf"(?:{_KEYS_WITH_FREE_TEXT}):[ \t]*(?P<items>[^\r]*)",
         r"[a-z][a-z0-9_.-]*:[ \t]*[01]?",
         r"\[[\w.:-]+\]",
+        r"lxc\.hook\.[a-z-]+(?::|[ \t]*=)[ \t]*/[\w./-]+(?:[ \t]+(?P<hook_arguments>.*))?",
         r"lxc\.(?:mount\.auto|idmap|apparmor\.profile|cgroup2?\.[a-z_.]+)(?::|[ \t]*=)[\w :*,.-]*",
     ),
     key=r"([a-z][a-z0-9_.-]*|[A-Z][A-Za-z]+\d*)(?::|[ \t]*=)[ \t]*",

@@ -76,7 +76,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         reads=READS,
         gate=(partial(node_is_idle, plan=plan), partial(_no_test_runs_elsewhere, plan=plan), has_quorum),
         gate_timeout=seconds,
-        act=(Command(node, arm_argv, _ARM_SECONDS, program, arm_note, may_refuse=True),),
+        act=(Command(node, arm_argv, _ARM_SECONDS, program, arm_note, may_refuse=True, public_stdin=True),),
         done=(partial(is_armed, plan=plan),),
         timeout=15.0,
         on_resume=OnResume.REPEAT,

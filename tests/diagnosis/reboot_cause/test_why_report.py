@@ -169,7 +169,7 @@ def test_node_why_rejects_an_invalid_boot_number(last: str, boot: str) -> None:
 
 
 def test_node_why_shows_its_verdict_as_text_json_and_html(capsys: pytest.CaptureFixture[str]) -> None:
-    report = with_guests(OutageWorld().reboot([IDLE, (0, "app", "<script>")]).with_peer_log()).why()
+    report = with_guests(OutageWorld().reboot([IDLE, (0, "kernel", "<script>")]).with_peer_log()).why()
 
     present(report, width=80)
     text = capsys.readouterr().out
