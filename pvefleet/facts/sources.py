@@ -15,6 +15,7 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
+from math import inf
 from typing import TypeVar
 
 from parsers.errors import ParseError
@@ -209,6 +210,8 @@ _GRACE = 1.5
 """Seconds allowed for starting the sources and sending the answers."""
 _SHARED_TIMEOUT_RATIO = 1.34
 """A source shares the ``timeout`` process of another source whose timeout is at most this many times as long."""
+_MAX_GROUP_CHARACTERS = 120_000
+"""The sources that share a ``timeout`` process are one argument, which Linux limits to 128 KiB."""
 
 
 def compose_script(sources: Sequence[Source], probe: Source, *, defer_if_busy: bool = False, slowdown: int = 1) -> str:
@@ -275,13 +278,17 @@ def _group_commands(sources: Sequence[Source]) -> list[str]:
     if quick := [source for source in sources if source.quick]:
         sequence = "".join(f'{_command(source)}; echo $? >"${{_answers}}{source.name}.rc"\n' for source in quick)
         jobs.append((max(source.seconds for source in quick), _QUICK_JOB, f"(\n{sequence})"))
-    groups: dict[float, str] = {}
+    groups: list[tuple[float, str]] = []
     for seconds, name, command in sorted(jobs, key=lambda job: -job[0]):
-        timeout = next((longer for longer in groups if longer <= seconds * _SHARED_TIMEOUT_RATIO), seconds)
-        groups[timeout] = groups.get(timeout, "") + f'{command} &\n_jobs="$_jobs {name}:$!"\n'
+        job = f'{command} &\n_jobs="$_jobs {name}:$!"\n'
+        timeout, text = groups[-1] if groups else (inf, "")
+        if timeout <= seconds * _SHARED_TIMEOUT_RATIO and len(text) + len(job) <= _MAX_GROUP_CHARACTERS:
+            groups[-1] = timeout, text + job
+        else:
+            groups.append((seconds, job))
     return [
         f"timeout -s URG -k 1 {timeout:g} /bin/sh -c {shlex.quote(_SUPERVISOR + text + _COLLECT)}"
-        for timeout, text in groups.items()
+        for timeout, text in groups
     ]
 
 

@@ -334,3 +334,14 @@ def test_if_listed_distinguishes_an_absent_file_from_an_unmounted_directory(tmp_
 
     answer = decode_answers(result.stdout, NONCE).by_name["record"]
     assert (answer.exit, answer.stdout) == expected
+
+
+def test_long_sources_with_the_same_timeout_do_not_exceed_the_limit_of_an_argument() -> None:
+    padding = "#" * 70_000
+    sources = [Source(name, f"{padding}\necho {name}", 5) for name in ("first", "second")]
+
+    script = compose_script(sources, Source("probe", "true", 5))
+    output = subprocess.run(("sh", "-s", "nonce"), input=script.encode(), capture_output=True, check=True).stdout
+
+    answers = decode_answers(output, "nonce").by_name
+    assert [answers[name].stdout for name in ("first", "second")] == [b"first\n", b"second\n"]
