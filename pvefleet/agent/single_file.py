@@ -19,16 +19,30 @@ from pathlib import Path
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.paths import project_root
 
-LIBRARIES = ("invoke", "jc", "jinja2", "markdown-it-py", "markupsafe", "mdurl", "platformdirs", "rich")
+LIBRARIES = (
+    "attrs",
+    "cattrs",
+    "invoke",
+    "jc",
+    "jinja2",
+    "markdown-it-py",
+    "markupsafe",
+    "mdurl",
+    "platformdirs",
+    "python-dateutil",
+    "pytimeparse2",
+    "pyyaml",
+    "rich",
+    "tomlkit",
+    "typing-extensions",
+    "urllib3",
+)
 """The libraries used on a node, without compiled parts. The rich and jc modules in use need no further library."""
-_PACKAGES = {"markdown-it-py": "markdown_it"}
 EARLIEST = 315532800
 """1980, the earliest time that a ZIP file can store."""
 _EXCLUDED = ("pvefleet/_bundled/lab/", "pvefleet/_bundled/tests/")
 """Parts of the wheel whose dependencies are not available on a node."""
 _ENTRY_POINT = "pvefleet/_bundled/setup/on_node.py"
-_ENTRY_POINT_0_2 = "pvefleet/_beside/setup/on_node.py"
-"""The entry point in a file of release 0.2.0, which ``--file`` still accepts."""
 _HEAD = b'#!/usr/bin/python3 -IS\n"This file is truncated: copy pvefleet.pyz again.\n'
 """Selects the node's own interpreter, and ignores installed packages and environment variables.
 
@@ -72,8 +86,7 @@ def read(file: Path) -> bytes:
     try:
         data = file.read_bytes()
         with zipfile.ZipFile(io.BytesIO(data)) as archive:
-            has_entry_point = not {_ENTRY_POINT, _ENTRY_POINT_0_2}.isdisjoint(archive.namelist())
-            if has_entry_point and data.startswith(b"#!") and archive.testzip() is None:
+            if _ENTRY_POINT in archive.namelist() and data.startswith(b"#!") and archive.testzip() is None:
                 return data
     except OSError as error:
         raise UsageError(f"cannot read {file}: {error.strerror}") from error
@@ -94,7 +107,7 @@ def _libraries() -> Iterator[tuple[str, bytes]]:
     """Yield the modules of the locally installed libraries, and their licenses."""
     for library in LIBRARIES:
         for file in distribution(library).files or ():
-            if file.suffix == ".py" and file.parts[0] == _PACKAGES.get(library, library):
+            if file.suffix == ".py":
                 yield str(file), file.read_binary()
         yield f"licenses/{library}", license_text(library)
 

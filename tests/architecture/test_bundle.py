@@ -71,6 +71,12 @@ def test_bundle_contains_no_compiled_files_and_no_ssh_libraries(bundle: Path) ->
     assert [name for name in names if name.endswith((".so", ".pyc", ".pyd"))] == []
     assert {name.partition("/")[0] for name in names} == {
         "__main__.py",
+        "_yaml",
+        "attr",
+        "attrs",
+        "cattr",
+        "cattrs",
+        "dateutil",
         "invoke",
         "jc",
         "jinja2",
@@ -80,7 +86,12 @@ def test_bundle_contains_no_compiled_files_and_no_ssh_libraries(bundle: Path) ->
         "mdurl",
         "platformdirs",
         "pvefleet",
+        "pytimeparse2.py",
         "rich",
+        "tomlkit",
+        "typing_extensions.py",
+        "urllib3",
+        "yaml",
     }
 
 

@@ -20,6 +20,8 @@ PROJECT_PACKAGES = ("fabfile", "parsers", "pvefleet", "lab", "tasks")
 
 LIBRARIES = {
     "benchmarks": ("tasks",),
+    "cattrs": ("pvefleet.core", "pvefleet.fleet", "pvefleet.engine"),
+    "dateutil": ("pvefleet.core",),
     "docs": ("tasks",),
     "fabric": ("pvefleet.fleet.ssh", "pvefleet.app.ssh_program", "pvefleet.app.mounted_executor"),
     "invoke": (
@@ -38,8 +40,12 @@ LIBRARIES = {
     "mfusepy": ("lab",),
     "paramiko": ("pvefleet.fleet.ssh",),
     "platformdirs": ("pvefleet.fleet",),
+    "pytimeparse2": ("pvefleet.core",),
     "rich": ("pvefleet.views",),
     "testinfra": ("pvefleet.status.acceptance_backend",),
+    "tomlkit": ("pvefleet.fleet",),
+    "urllib3": ("pvefleet.fleet", "pvefleet.agent"),
+    "yaml": ("pvefleet.runbooks",),
 }
 """The modules and packages that may import each library. An unlisted library may not be imported at all.
 
