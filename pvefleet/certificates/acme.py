@@ -44,7 +44,7 @@ _REGISTER_WITH_EAB = f"""\
 set -u
 meta=$(pvesh get /cluster/acme/meta --directory "$4" --output-format json </dev/null) || exit {REFUSED}
 if ! printf %s "$meta" | grep -Eq '"externalAccountRequired": *(true|1)'; then
-  echo "the CA does not require EAB, so pvenode would ignore the key; check --directory, or omit --eab"
+  echo "the CA does not require EAB, so the key would be ignored; check --directory, or omit --eab"
   exit {REFUSED}
 fi
 {{

@@ -52,6 +52,8 @@ MAY_SPELL_A_DELETION = {
     "snapshots/rollback.py",
     # This recognizes the native commands that an operator types.
     "app/guesses/native.py",
+    # This recognizes the processes of an import.
+    "facts/guests/pending_imports.py",
 }
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,11 @@ RECORDED = [
 SHIPPED_RUNBOOKS = ("runbook.list", "runbook.print", "runbook.show")
 """These reports contain the shipped runbooks, whose steps may change."""
 VERDICT_KEYS = ("findings", "exit_code", "status")
+CHANGED_RESULTS = {
+    "replication.status": r"\.jobs\[\d+\]\.comment was '\w+', is 'gone'",
+    "runbook.drill": r"\.guests\[\d+\]\.start was False, is True",
+}
+"""The differences that the changelog announces: a status has no comments, and a failover starts what was running."""
 
 
 def without_prose(value: Any) -> Any:
@@ -41,7 +47,9 @@ def is_prose(value: Any) -> bool:
 def assert_same_content(before: Result, now: Result) -> None:
     """Assert that all facts and finding codes of *before* remain. A later version may add keys and findings."""
     facts = {key: value for key, value in without_prose(before.document).items() if key not in VERDICT_KEYS}
-    assert list(removed_or_changed_values(facts, without_prose(now.document))) == []
+    differences = removed_or_changed_values(facts, without_prose(now.document))
+    announced = CHANGED_RESULTS.get(before.argv[0], "")
+    assert [difference for difference in differences if not re.fullmatch(announced, difference)] == []
     codes_before, codes_now = (
         {finding["code"] for finding in result.document.get("findings", ())} for result in (before, now)
     )
