@@ -18,7 +18,7 @@ _BALLAST = "ballast"
 """The RADOS namespace of the objects that fill the pool."""
 _BALLAST_OBJECTS, _BALLAST_BYTES = 96, 2**18
 _FULL_CHECKS = {"OSD_FULL", "OSD_BACKFILLFULL", "OSD_NEARFULL", "POOL_FULL", "POOL_BACKFILLFULL", "POOL_NEARFULL"}
-NEARFULL_RATIO, _FULL_RATIO = 0.85, 0.95
+_NEARFULL_RATIO, _FULL_RATIO = 0.85, 0.95
 # One Python process handles all objects, because the `rados` command takes only one object per call.
 _WITH_BALLAST = f"""\
 import rados
@@ -63,8 +63,8 @@ def kill_disk(lab: Lab, osd: str, when: str = "") -> None:
 
 def fill(lab: Lab, ratio: str = "0.955") -> None:
     """Write ballast, then shrink each OSD until it is filled to *ratio*."""
-    if not NEARFULL_RATIO < float(ratio) < 1:
-        raise ValueError(f"the ratio must be between {NEARFULL_RATIO} and 1")
+    if not _NEARFULL_RATIO < float(ratio) < 1:
+        raise ValueError(f"the ratio must be between {_NEARFULL_RATIO} and 1")
     _write_ballast(lab)
     for osd in query(lab, "osd", "df")["nodes"]:
         size = round(osd["kb_used"] * 1024 / float(ratio))

@@ -31,20 +31,6 @@ def _shell(lab: Lab, node: str, text: str, stdin: str = "") -> None:
     scenes.shell(lab, node, text, stdin=stdin.replace(PASSWORD, password), seconds=_SECONDS)
 
 
-def _ceph(lab: Lab, *fields: str) -> None:
-    """Run the ``ceph`` order of release 0.2.0, which set fields of an emulated Ceph, on the real Ceph."""
-    for name, _, value in (field.partition("=") for field in fields):
-        if name == "down":
-            for osd in json.loads(value):
-                ceph_faults.kill_disk(lab, str(osd))
-        elif name != "used":
-            raise ValueError(f"expected down or used, not {name!r}")
-        elif float(value) > ceph_faults.NEARFULL_RATIO:
-            ceph_faults.fill(lab, value)
-        else:
-            ceph_faults.free_space(lab)
-
-
 ORDERS: dict[str, Callable[..., object]] = {
     "shell": _shell,
     "kill": scenes.power_off,
@@ -61,7 +47,6 @@ ORDERS: dict[str, Callable[..., object]] = {
     "copy-backup": saved_backup.copy_to,
     "empty": scenes.empty,
     "qdevice": scenes.qdevice,
-    "ceph": _ceph,
     "ceph-dead-disk": ceph_faults.kill_disk,
     "ceph-full": ceph_faults.fill,
     "ceph-free": ceph_faults.free_space,

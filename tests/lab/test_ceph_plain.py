@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from lab import ceph_faults, rootfs
-from lab.driver import ORDERS
+from lab import rootfs
 from lab.errors import LabError
 from lab.pve import ceph, ceph_config, unitfiles
 from lab.spec import LabSpec
@@ -53,21 +52,3 @@ def test_template_unit_instance_is_enabled_at_boot_through_its_target(tmp_path: 
         link.symlink_to(lib / "osd@.service")
     assert unitfiles.enabled_at_boot(etc) == ["osd@3.service"]
     assert [unitfiles.enablement(f"osd@{number}.service", dirs) for number in (3, 4)] == ["enabled", "disabled"]
-
-
-@pytest.mark.parametrize(
-    ("field", "expected"),
-    [
-        ("down=[2,3]", [("kill_disk", "2"), ("kill_disk", "3")]),
-        ("used=0.955", [("fill", "0.955")]),
-        ("used=0.7", [("free_space",)]),
-    ],
-)
-def test_released_ceph_lab_order_injects_the_matching_disk_or_capacity_fault(field, expected, monkeypatch) -> None:
-    calls = []
-    for name in ("kill_disk", "fill", "free_space"):
-        monkeypatch.setattr(ceph_faults, name, lambda _lab, *words, name=name: calls.append((name, *words)))
-
-    ORDERS["ceph"](None, field)
-
-    assert calls == expected
