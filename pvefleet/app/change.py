@@ -324,7 +324,7 @@ def _obtain_consent(
     elif prompts:
         present_plan(report.impact, lambda _lines: print_impact)
     stated = planned.procedure.confirmation(planned.premise)
-    alternatives = (stated.text, *stated.older, *as_typed.confirmation(planned.premise).older)
+    alternatives = (stated.text, *stated.broader, *as_typed.confirmation(planned.premise).broader)
     try:
         return confirm_plan(
             report,

@@ -37,10 +37,10 @@ class SafetyCritical(str):
 
 @dataclass(frozen=True, slots=True)
 class Confirmation:
-    """The *text* that the operator must type. Scripts may pass an *older* text, or one that consents to more."""
+    """The *text* that the operator must type, and the *broader* texts that consent to more and are accepted too."""
 
     text: str = ""
-    older: tuple[str, ...] = ()
+    broader: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

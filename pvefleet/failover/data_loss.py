@@ -15,33 +15,24 @@ _HOUR, _DAY, _YEAR = 3600, 86400, 365 * 86400
 _LIMITS = (*(hours * _HOUR for hours in (2, 4, 8, 12)), *(days * _DAY for days in (1, 2, 4, 7, 14, 30, 90, 365)))
 
 
-def accepted_losses(guests: Sequence[Relocated], seconds: int, *, rpo: float | None, lower_bound: bool) -> list[str]:
+def accepted_losses(guests: Sequence[Relocated], seconds: int, *, rpo: float | None) -> list[str]:
     """Return the ends of the texts that confirm a loss of up to *seconds*. The plan asks for the first.
 
     Every text has a limit, so one that a script passes never confirms a greater loss than its author has chosen. The
     limits are coarse, so that the text of a plan is still valid for the run.
     """
     is_unknown = any(guest.lost is None for guest in guests)
-    older = _accepted_loss_of_0_2(guests, lower_bound=lower_bound)
     if not (is_unknown or any(guest.moment is not None or guest.needs_rollback for guest in guests)):
-        return ["lose 0 s", older]
+        return ["lose 0 s"]
     plain = "accept unknown data loss" if is_unknown else "accept data loss"
     limits = [limit for limit in _LIMITS if limit >= seconds] or [math.ceil(seconds / _YEAR) * _YEAR]
     limited = [f"{plain} {'and' if is_unknown else 'of'} up to {span(limit)}" for limit in limits]
-    return [plain, older, *limited] if seconds <= max(_HOUR, rpo or 0) else limited
+    return [plain, *limited] if seconds <= max(_HOUR, rpo or 0) else limited
 
 
 def worst_seconds(guests: Sequence[Relocated], last_write: int) -> int:
     """Return the greatest loss that can be calculated, if the guests kept writing until *last_write*."""
     return max([0, *(last_write - guest.moment for guest in guests if guest.moment is not None)])
-
-
-def _accepted_loss_of_0_2(guests: Sequence[Relocated], *, lower_bound: bool) -> str:
-    """Return the end of the text that release 0.2.0 asked for. It only matches a plan with exactly this loss."""
-    losses = [guest.lost for guest in guests if guest.lost is not None]
-    if len(losses) < len(guests):
-        return "lose nobody knows how much"
-    return f"lose {max(losses)} s{' or more' if lower_bound else ''}"
 
 
 def worst_loss(guests: Sequence[Relocated], last_write: int) -> str:

@@ -174,10 +174,7 @@ class Failover(Procedure[Premise]):
         """Name the node, and the limit of the data loss."""
         if premise is None:
             return Confirmation(self.node_confirmation)
-        lower_bound = any(map(self._loss_is_lower_bound, premise.going))
-        losses = data_loss.accepted_losses(
-            premise.going, premise.max_loss, rpo=self.wish.most_lost, lower_bound=lower_bound
-        )
+        losses = data_loss.accepted_losses(premise.going, premise.max_loss, rpo=self.wish.most_lost)
         text, *others = (f"{self.node_confirmation}, {loss}" for loss in losses)
         return Confirmation(text, tuple(others))
 

@@ -209,7 +209,7 @@ class _MigrationProcedure(Procedure[Premise]):
         if premise is None or not premise.from_copies:
             return Confirmation()
         vmids = _replica_ids(premise)
-        return Confirmation(f"recover {vmids} from replica", older=(f"run {vmids} from copies",))
+        return Confirmation(f"recover {vmids} from replica")
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the downtime of the guests, and the data that is lost or overwritten."""

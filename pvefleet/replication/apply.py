@@ -82,7 +82,7 @@ class ApplyJobs(Procedure[ApplyPremise]):
     def confirmation(self, premise: ApplyPremise | None) -> Confirmation:
         if premise is None or not (number := len(premise.surplus)):
             return Confirmation()
-        return Confirmation(f"delete {count(number, 'replica')}", older=(f"delete {number} copies",))
+        return Confirmation(f"delete {count(number, 'replica')}")
 
     def impact(self, premise: ApplyPremise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the usage of the pools that receive new replicas, and the jobs whose replicas are deleted."""

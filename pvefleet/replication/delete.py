@@ -68,7 +68,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
     def confirmation(self, premise: DeleteJobPremise | None) -> Confirmation:  # noqa: ARG002
         if self.how is not RemovalMode.DELETE:
             return Confirmation()
-        return Confirmation(f"delete the replica of {self.job}", older=(f"delete the copy of {self.job}",))
+        return Confirmation(f"delete the replica of {self.job}")
 
     def impact(self, premise: DeleteJobPremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return what the guest loses with this job."""

@@ -35,14 +35,14 @@ def test_confirmation_text_matches_regardless_of_spacing_and_case(monkeypatch: p
     assert confirm_with_option(text) == confirm_at_prompt(monkeypatch, text) == CONFIRMATION_TEXT
 
 
-@pytest.mark.parametrize("text", ["pve02 is off", "pve03", "yes", " ", "pve03 is off, lose 5 s"])
+@pytest.mark.parametrize("text", ["pve02 is off", "pve03", "yes", " ", "pve03 is off, up to 2h"])
 def test_confirm_option_is_refused_if_it_does_not_match_the_confirmation_text(text: str) -> None:
     with pytest.raises(Refused, match="does not match the confirmation text 'pve03 is off'"):
-        confirm_with_option(text, "pve03 is off, lose 4 s")
+        confirm_with_option(text, "pve03 is off, up to 4h")
 
 
-def test_confirmation_text_of_an_older_release_is_still_accepted() -> None:
-    assert confirm_with_option("pve03 is off, lose 4s", "pve03 is off, lose 4 s") == CONFIRMATION_TEXT
+def test_an_alternative_text_confirms_the_plan() -> None:
+    assert confirm_with_option("pve03 is off, up to 4 h", "pve03 is off, up to 4h") == CONFIRMATION_TEXT
 
 
 def test_confirmation_prompt_accepts_the_correct_text_on_the_third_attempt(

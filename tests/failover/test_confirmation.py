@@ -28,7 +28,7 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def is_confirmed_by(plan: Planned, text: str) -> bool:
-    alternatives = plan.procedure.confirmation(plan.premise).older
+    alternatives = plan.procedure.confirmation(plan.premise).broader
     try:
         confirm_plan(
             plan.report,
@@ -123,24 +123,16 @@ def test_the_failover_impact_names_guests_that_stay_stopped(stage: Stage) -> Non
     ("text", "accepted"),
     [
         ("pve02 is off, accept data loss", True),
-        ("pve02 is off, lose 120 s or more", True),
-        ("pve02 is off, lose 60 s or more", False),
-        ("pve02 is off, lose 120 s", False),
+        ("pve02 is off, lose 120 s or more", False),
         ("pve02 is off, lose 0 s", False),
         ("pve02 is off", False),
         ("pve02, accept data loss", False),
     ],
 )
-def test_the_confirmation_text_of_release_0_2_is_accepted_only_for_the_planned_data_loss(
+def test_a_confirmation_text_must_state_that_the_node_is_off_and_accept_the_data_loss(
     stage: Stage, text: str, accepted: bool
 ) -> None:
     assert is_confirmed_by(plan_failover(stage.process("one")), text) is accepted
-
-
-def test_the_release_0_2_confirmation_has_the_exact_loss_if_the_power_off_time_is_known(stage: Stage) -> None:
-    plan = plan_failover(stage.process("one"), replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600)))
-
-    assert is_confirmed_by(plan, "pve02 is off, lose 120 s")
 
 
 def test_a_failover_with_unknown_data_loss_needs_its_own_confirmation_text(stage: Stage) -> None:
@@ -150,5 +142,5 @@ def test_a_failover_with_unknown_data_loss_needs_its_own_confirmation_text(stage
     plan = plan_failover(stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "test VM"))
 
     assert plan.report.impact[-1] == "worst-case data loss is unknown: VM 103"
-    assert is_confirmed_by(plan, "pve02 is off, lose nobody knows how much")
+    assert is_confirmed_by(plan, "pve02 is off, accept unknown data loss")
     assert not is_confirmed_by(plan, "pve02 is off, accept data loss")

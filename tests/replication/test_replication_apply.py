@@ -222,9 +222,3 @@ def test_the_planning_cost_of_replication_apply_grows_linearly_with_the_entries(
         return count_operations(lambda: planning.plan(procedure, replace(facts), ()))
 
     assert operations(400) <= 12 * operations(40)
-
-
-def test_prune_still_accepts_the_confirmation_text_of_release_0_2_0(stage: Stage) -> None:
-    planned = make_plan(stage.process("plan"), ApplyJobs((entry("100", *BOTH),), prune=True))
-
-    assert planned.procedure.confirmation(planned.premise).older == ("delete 2 copies",)

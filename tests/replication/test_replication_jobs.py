@@ -435,9 +435,3 @@ def test_replication_create_is_refused_if_the_target_pool_lacks_space(stage: Sta
     world_of(stage).pools.free["pve03"] = GIB
 
     assert plan(stage, CREATE).refusals == ("JOB-E-0003:pve03",)
-
-
-def test_delete_still_accepts_the_confirmation_text_of_release_0_2_0(stage: Stage) -> None:
-    planned = make_plan(stage.process("plan"), DeleteJob("100-0"))
-
-    assert planned.procedure.confirmation(planned.premise).older == ("delete the copy of 100-0",)

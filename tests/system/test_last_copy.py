@@ -40,12 +40,12 @@ def test_switchover_runs_a_guest_with_lost_disks_from_its_protected_last_replica
     switchover = critical["commands"][-1].removeprefix("fab ").split()
     assert switchover == ["guest.switchover", "--guests", "101", "--to", "pve03"]
 
-    refused = fab("replication.delete", "101-0", "--confirm", "delete the copy of 101-0", exit_=3)
+    refused = fab("replication.delete", "101-0", "--confirm", "delete the replica of 101-0", exit_=3)
     assert "blocked by JOB-E-0012" in refused.err
     assert "the data of guest 101" in refused.err
     fab("replication.delete", "101-0", "--accept", "JOB-E-0012:101=no matter", "--plan", exit_=2)
 
-    fab(*switchover, "--confirm", "run 101 from copies")
+    fab(*switchover, "--confirm", "recover 101 from replica")
     assert "running" in sh("pve03", "qm status 101")
     assert sh("pve03", f"head -c 15 {DEVICE}") == "orders of today"
 

@@ -45,7 +45,7 @@ def test_cluster_remove_with_drain_keeps_all_guests_running_on_the_other_nodes(t
         assert NODE in before.values()
 
         # The job replicates to the node that is about to be removed.
-        operator.change(tmp_path / "none", "replication.delete", "101-0", "--confirm", "delete the copy of 101-0")
+        operator.change(tmp_path / "none", "replication.delete", "101-0", "--confirm", "delete the replica of 101-0")
         operator.change(tmp_path / "one", "cluster.remove", NODE, "--drain", "--confirm", f"remove {NODE}")
 
         others = [name for name in lab.names if name != NODE]

@@ -98,8 +98,7 @@ def test_replication_job_can_be_created_run_updated_disabled_enabled_and_deleted
 
     unconfirmed = fab("replication.delete", "103-0", "--yes", exit_=3)
     assert "delete the replica of 103-0" in unconfirmed.err
-    # Scripts still pass the text of release 0.2.0.
-    fab("replication.delete", "103-0", "--confirm", "delete the copy of 103-0")
+    fab("replication.delete", "103-0", "--confirm", "delete the replica of 103-0")
     assert lab.exec("pve02", ["zfs", "list", DISK])[0] != 0
     assert read(lab, "pve01", 15) == "orders of today"
     assert b"103-0" not in lab.exec("pve01", ["pvesr", "list"])[1]
