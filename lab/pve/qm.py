@@ -111,7 +111,7 @@ def _guest(args: list[str], _options: dict[str, str]) -> int:
 def _create(args: list[str], options: dict[str, str]) -> int:
     vmid = guest_cli.vmid(args, "qm create <vmid> [OPTIONS]")
     if "archive" in options:
-        from .vzdump import restore
+        from .restore import restore
 
         return restore(QEMU, vmid, options.pop("archive"), options)
     import uuid

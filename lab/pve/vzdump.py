@@ -15,13 +15,10 @@ from .cfs import CommandError
 from .guest_config import GuestConfig, Options
 from .guests import LXC, QEMU, Kind
 from .layout import ETC_PVE, node_name
-from .restore import restore
 from .storage import Storage
 from .tasks import Task
 from .tasks import run as run_task
 from .zfs_plugin import ZfsPlugin
-
-__all__ = ["main", "restore"]
 
 _PID_FILE = Path("/run/vzdump.pid")
 _EXTENSIONS = {"zstd": "zst", "gzip": "gz", "0": ""}

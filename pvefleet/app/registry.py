@@ -84,8 +84,12 @@ PAGES = {
 }
 """The function that renders each report for ``--html``, by the report's ``kind``."""
 
-RUNBOOK_MODULE = "pvefleet.runbooks.run_command"
-"""The module that shows and resumes runbook runs, which are not procedures."""
+RUNBOOK_FUNCTIONS = {
+    "report": "pvefleet.runbooks.run_report:run_report",
+    "resume": "pvefleet.runbooks.run_command:resume",
+    "close": "pvefleet.runbooks.run_command:close",
+}
+"""The functions that show, resume and abort runbook runs, which are not procedures."""
 
 
 RESCUE_AFTER_RUN = "pvefleet.guests.rescue_after_run:rescue_command"
@@ -116,8 +120,8 @@ def page_of(report: Any) -> Callable[[Any], str] | None:
 
 
 def runbook_function(name: str) -> Callable[..., Any]:
-    """Return the function *name* of the module :data:`RUNBOOK_MODULE`."""
-    found: Callable[..., Any] = _import_object(f"{RUNBOOK_MODULE}:{name}")
+    """Return the function *name* of :data:`RUNBOOK_FUNCTIONS`."""
+    found: Callable[..., Any] = _import_object(RUNBOOK_FUNCTIONS[name])
     return found
 
 

@@ -100,7 +100,7 @@ def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
         else []
     )
     if known_run.is_runbook:
-        report: RunReport = runbook_function("shown")(known_run)
+        report: RunReport = runbook_function("report")(known_run)
     else:
         procedure = stored_procedure(known_run)
         report = run_report.build_run_report(
@@ -424,7 +424,7 @@ def _row(known: KnownRun) -> RunRow:
     not_reverted, summary = 0, ""
     if known.is_runbook:
         with contextlib.suppress(NotUnderstood):
-            report: RunReport = runbook_function("shown")(known)
+            report: RunReport = runbook_function("report")(known)
             summary, steps = report.summary, (sum(step.phase in PASSED for step in report.steps), len(report.steps))
     elif lanes is not None:
         summary = stored_summary(known, stored_procedure(known))

@@ -14,6 +14,7 @@ from typing import ClassVar
 
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.guest_identity import identity_of
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import Details, GuestMove
@@ -45,11 +46,11 @@ from pvefleet.findings.site import (
     SITE_NODE_UNREACHABLE,
     SITE_TASKS_RUNNING,
 )
-from pvefleet.guests.inventory import CONSOLE_TASKS, Guest, guest_inventory
+from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
 from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.startup import startup_of
 from pvefleet.guests.steps.downtime import impact_line
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import DisarmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of

@@ -45,7 +45,7 @@ from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.owed_steps import forget_starts_step, owe_starts_step
 from pvefleet.guests.steps import gates, guest_marks, guest_state, pending_imports, start_stop
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import disarm_steps, keep_in_place, keep_stopped
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.keep_in_place import KeptGuest

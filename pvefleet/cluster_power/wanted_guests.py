@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.cluster.guest_identity import identity_of, is_another_guest
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.last_shutdown import marker_of
 from pvefleet.cluster_power import autostart
@@ -15,7 +16,7 @@ from pvefleet.facts.guests.owed_starts import OwedStart
 from pvefleet.facts.runs.last_shutdown import StartState
 from pvefleet.guests import owed, start_checks
 from pvefleet.guests.backup.other_site import site_held_for
-from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.startup import startup_of
 
 

@@ -13,10 +13,12 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from pvefleet.cluster.changes.model import node_states
-from pvefleet.cluster.changes.probes import Probe, first_specific_error, probes, suspect_lines
-from pvefleet.cluster.changes.suspects import Failure, suspects
+from pvefleet.cluster.changes.probes import Probe, probes, suspect_lines
+from pvefleet.cluster.changes.suspects import suspects
 from pvefleet.cluster.runs.step_failure import StepFailure
+from pvefleet.core.failure import Failure
 from pvefleet.core.formatting import listed
+from pvefleet.core.native_errors import first_specific_error
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard, journal_copies

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.guest_inventory import Guest, GuestInventory
 from pvefleet.cluster.ha_model import HaModel, build_ha_model, ha_model_for_forecast
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.quorum.departure import left_membership_at
@@ -22,7 +23,7 @@ from pvefleet.failover.starts import DEFAULT_START, StartPolicy, forecast_states
 from pvefleet.findings.failover import HA_NOT_RECOVERING
 from pvefleet.guests.backup.other_site import site_held_for
 from pvefleet.guests.backup.restore_tests import is_test_guest
-from pvefleet.guests.inventory import Guest, GuestInventory, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.owed import held_guests

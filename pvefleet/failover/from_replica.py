@@ -37,8 +37,8 @@ from pvefleet.guests.replicas.guest_age import known_since
 from pvefleet.guests.replicas.state import identity_doubt, replica_of
 from pvefleet.guests.steps import gates, guest_lanes, guest_state, start_stop
 from pvefleet.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
-from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.pending_imports import imports_into
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.replication.steps import STEP_TIMEOUT
 
 _SECONDS = 30.0

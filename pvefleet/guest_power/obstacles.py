@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from pvefleet.cluster.advice.common_cause import with_common_cause
 from pvefleet.cluster.black_box import last_seen_guests
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
@@ -36,7 +37,7 @@ from pvefleet.guest_power import checks
 from pvefleet.guest_power.other_site import held_link
 from pvefleet.guest_power.premise import Action, PowerGuest
 from pvefleet.guests.backup.other_site import UNREAD_HOLDS
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.placement.prerequisites import start_obstacles

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import suggest
@@ -22,7 +23,7 @@ from pvefleet.guest_power import checks
 from pvefleet.guest_power.premise import PowerGuest, Premise
 from pvefleet.guests.backup import hold, other_site, standby
 from pvefleet.guests.backup.other_site import SiteLink
-from pvefleet.guests.inventory import Guest
+from pvefleet.guests.owed import held_guests
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.steps import gates
 
@@ -51,7 +52,7 @@ def start_findings(facts: ClusterFacts, guests: Sequence[Guest]) -> Iterator[Fin
 
 def _data_time(facts: ClusterFacts, guest: Guest) -> int:
     """Return the time of a held guest's data. An original is outdated once a standby has run the guest."""
-    held = hold.held_guests(facts).value[guest.vmid]
+    held = held_guests(facts).value[guest.vmid]
     return held.data_time if held.from_backup or other_site.takeover_of(facts, guest) else 0
 
 
@@ -74,7 +75,7 @@ def with_release(start: ActionStep, guest: PowerGuest) -> tuple[ActionStep, ...]
 
 def with_holds(facts: ClusterFacts, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
     """Return the premise that also holds its guests for *site*, and each *stopped* guest that lacks such a hold."""
-    held = hold.held_guests(facts).or_none
+    held = held_guests(facts).or_none
     nodes = [node.name for node in facts.responding_nodes if checks.can_start_guests(facts, node=node.name).met]
     if held is None or not nodes:
         hint = suggest(f"{PROGRAM} -H @{facts.cluster} cluster.status")

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, ClassVar
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, native_step, next_steps, pvefleet_step, remark, suggest
@@ -54,7 +55,7 @@ from pvefleet.guests.backup import hold
 from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.backup.restore_tests import is_test_guest
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.volume_fit import unlisted_storage_findings
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT

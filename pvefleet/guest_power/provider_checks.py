@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guest_power.premise import Action
-from pvefleet.guests.inventory import Guest, guests_by_vmid
+from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.provider_findings import (
     planned_quorum_findings,
     planned_storage_findings,

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from parsers.task_index import Task
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import listed, span
@@ -22,7 +23,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.guest_power import checks
 from pvefleet.guest_power.premise import PowerGuest
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selection import select_guests
 from pvefleet.guests.selector import ALL_GUESTS
 from pvefleet.ha.resource_steps import STARTED

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
+from pvefleet.cluster.guest_inventory import Guest, GuestInventory
 from pvefleet.cluster.membership import Membership, is_standalone_host
 from pvefleet.cluster.nodes.health import node_findings, unread_source_findings
 from pvefleet.cluster.nodes.outside_hosts import STANDING_DESCRIPTIONS
@@ -36,7 +37,6 @@ from pvefleet.findings.guests import (
     RUNS_WITHOUT_CONF,
 )
 from pvefleet.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
-from pvefleet.guests.inventory import Guest, GuestInventory
 from pvefleet.guests.locks.findings import lock_findings
 from pvefleet.guests.selector import Selection
 from pvefleet.node_runtime.allow_list.lines import without_digits

@@ -25,8 +25,6 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.guests.outside_nodes import merge_standalone_nodes, with_outside_nodes
 
-__all__ = ["Dispute", "Guest", "GuestInventory", "guest_inventory"]
-
 _Place = tuple[str, str]
 """A guest's owner, by its name in the cluster, and the guest's type."""
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster.black_box import last_seen_findings
+from pvefleet.cluster.guest_inventory import Guest, GuestInventory
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.outside_hosts import STANDING_DESCRIPTIONS
@@ -28,7 +29,7 @@ from pvefleet.guests.findings import (
     reading_findings,
     uncertain_match_findings,
 )
-from pvefleet.guests.inventory import Guest, GuestInventory, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.guests.real_state_findings import real_state_findings
 from pvefleet.guests.report import GuestListReport, ListedGuest

@@ -17,6 +17,7 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.black_box import last_seen_guests
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas import unsalvaged
@@ -32,7 +33,7 @@ from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.rescue import failback_command, failover_command, salvage_command
 from pvefleet.guests import ha_recoveries, old_volumes, owed
-from pvefleet.guests.inventory import Guest, guests_by_vmid
+from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.replicas.lost_disks import guests_without_disks
 from pvefleet.guests.replicas.state import replication_time_of
 from pvefleet.guests.steps.gates import quorate_nodes

@@ -29,7 +29,7 @@ from pvefleet.guests import start_checks
 from pvefleet.guests.backup import standby
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.steps import guest_state
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import disarm_steps, impact, keep_in_place, keep_stopped, saved_states, systemd_services
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.keep_in_place import KeptGuest

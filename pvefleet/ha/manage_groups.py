@@ -21,7 +21,7 @@ from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.guests.steps import guest_state
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import estimate, impact, resource_steps, rule_steps
 from pvefleet.ha.manage_rules import READS
 from pvefleet.ha.resource_steps import HaSettings, ResourceChange, settings_of

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from parsers.ha_resources_cfg import HaResource
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
 from pvefleet.cluster.replicas.model import replication_view
@@ -31,7 +32,6 @@ from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.findings.storage import SHARING_UNKNOWN
 from pvefleet.guests.backup.other_site import require_not_held
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.provider_findings import guest_stop_findings

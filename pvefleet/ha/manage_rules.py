@@ -30,7 +30,7 @@ from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.ha import NODE_PRIORITIES_EQUALIZED, RULE_WITHOUT_NODE, RULE_WOULD_CONFLICT
 from pvefleet.guests.steps import guest_state
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import estimate, impact, rule_steps
 from pvefleet.ha.resource_steps import ha_manager_node
 from pvefleet.ha.rule_compliance import evaluate_rules

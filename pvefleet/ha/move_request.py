@@ -33,7 +33,7 @@ from pvefleet.findings.drain import (
 )
 from pvefleet.guests.steps import guest_state, pending_imports
 from pvefleet.guests.steps.diagnosis import migration_diagnosis
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import crm_commands
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.rule_compliance import evaluate_rules

@@ -31,7 +31,7 @@ from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.steps import guest_state, pending_imports
 from pvefleet.guests.steps.diagnosis import start_diagnosis
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import crm_commands, impact, rule_steps
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.recover_diagnosis import READS, StuckResource, diagnose_resource, smallest_relaxation

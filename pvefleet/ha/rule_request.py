@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.ha_placement.rules import all_constraints
@@ -20,7 +21,6 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import Selector, TermKind, parse
 from pvefleet.guests.steps.guest_lanes import PlacedGuest

@@ -24,7 +24,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha.rule_settings import (
     NEGATIVE,
     POSITIVE,

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.node_selection import placement_constraints
 from pvefleet.cluster.membership import membership
@@ -19,15 +20,15 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.transfer_watch import STALL_SECONDS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE, HA_NOT_PROCESSING_COMMANDS
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.prerequisites import migration_doubts
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.provider_findings import planned_storage_impact
 from pvefleet.guests.startup import shutdown_timeout
 from pvefleet.guests.steps.downtime import CopyEstimate, impact_line, migration_impact
 from pvefleet.guests.steps.gates import format_vmids, guest_owners, has_quorum
-from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.pending_imports import stale_import_findings
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.suspended_rules import SuspendedRule

@@ -14,6 +14,7 @@ from functools import partial
 from parsers.ha_resources_cfg import HaResource
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.volumes import first_volume, split_properties
@@ -26,7 +27,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import cluster_storages
 from pvefleet.failover.decision import NotMoved
 from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.fit import Doubt, Fit, doubt_findings
 from pvefleet.guests.steps.gates import eligible_target_nodes, quorate_nodes
 from pvefleet.ha.estimate import BASIC, STATIC, estimate_placement, guest_size

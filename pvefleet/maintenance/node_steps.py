@@ -39,8 +39,8 @@ from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.steps import gates, guest_state
 from pvefleet.guests.steps.diagnosis import evacuation_diagnosis
-from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.pending_imports import no_stale_import
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.maintenance import checks, rule_steps
 from pvefleet.maintenance.drain_plan import DrainPlan

@@ -37,8 +37,8 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import RESUME_FROM_ANOTHER_HOST
 from pvefleet.guests.steps import guest_state
-from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.provider_gate import with_provider_gate
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import disarm_steps
 from pvefleet.maintenance import (
     boot_gate,

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.cluster.runs.report import Details, GuestMove
@@ -27,13 +28,13 @@ from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.guests.backup.other_site import site_held_for
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.fit import doubt_findings
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.steps import gates, guest_state, pending_imports
 from pvefleet.guests.steps.copy_estimate import estimate_promised
 from pvefleet.guests.steps.downtime import impact_line, migration_impact
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.estimate import estimate_placement

@@ -46,7 +46,7 @@ from pvefleet.findings.quorum import QUORUM_LOST
 from pvefleet.findings.restart import RESTART_LOSES_QUORUM, RESTART_WATCHDOG_ARMED
 from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
 from pvefleet.guests.steps import guest_state
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.maintenance import boot_gate, update_need, update_packages

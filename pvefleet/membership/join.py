@@ -15,7 +15,7 @@ from typing import ClassVar
 
 from parsers.corosync_conf import ConfQdevice
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.nodes.standing import cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.cluster.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.quorum.qdevice import algorithm_suits_node_count
 from pvefleet.cluster.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.cluster.runs import detached_tasks as detached
@@ -48,7 +48,7 @@ from pvefleet.membership.former_guests import DISK_SECTIONS, inherited_guests, s
 from pvefleet.membership.join_checks import JOIN_TASK
 from pvefleet.membership.join_premise import InheritedGuests, JoinPremise, Newcomer
 from pvefleet.membership.join_scripts import key_without_comment, member_options
-from pvefleet.membership.preflight_records import Candidate, Pairs, Standing
+from pvefleet.membership.preflight_records import Candidate, Pairs
 from pvefleet.membership.qdevice_steps import remove_qdevice_step, setup_precheck_commands, setup_qdevice_step
 
 _POLL_TIMEOUT = 5.0

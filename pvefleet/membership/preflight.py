@@ -15,7 +15,13 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.network.links import link_findings, link_rows
 from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
 from pvefleet.cluster.nodes.separated import separated_nodes
-from pvefleet.cluster.nodes.standing import cluster_conf, node_standing, nodes_of_unknown_standing, restrict_to_nodelist
+from pvefleet.cluster.nodes.standing import (
+    Standing,
+    cluster_conf,
+    node_standing,
+    nodes_of_unknown_standing,
+    restrict_to_nodelist,
+)
 from pvefleet.cluster.quorum.authkeys import authkey_findings
 from pvefleet.cluster.quorum.qdevice import configured_qdevice_votes
 from pvefleet.core.finding import Finding
@@ -43,7 +49,7 @@ from pvefleet.findings.preflight import (
 from pvefleet.guests.placement.transfer_fit import transfer_network_findings
 from pvefleet.membership import preflight_network, preflight_node
 from pvefleet.membership.former_guests import former_guest_findings
-from pvefleet.membership.preflight_records import Candidate, Pairs, Standing
+from pvefleet.membership.preflight_records import Candidate, Pairs
 
 
 def preflight_findings(

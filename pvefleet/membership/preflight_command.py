@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from pvefleet.cluster.nodes.standing import cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.cluster.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.report import SuiteTest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import node_key
@@ -18,7 +18,7 @@ from pvefleet.membership import connectivity
 from pvefleet.membership.candidates import founder_first, select_candidates, with_default_link
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.former_guests import DISK_SECTIONS
-from pvefleet.membership.preflight_records import Candidate, Pairs, PreflightReport, Standing
+from pvefleet.membership.preflight_records import Candidate, Pairs, PreflightReport
 from pvefleet.membership.preflight_report import preflight_report
 
 

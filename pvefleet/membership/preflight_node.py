@@ -9,7 +9,7 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.network.addresses import find_own_address, own_addresses, parse_address
 from pvefleet.cluster.nodes.separated import has_kept_cluster_files
-from pvefleet.cluster.nodes.standing import node_standing
+from pvefleet.cluster.nodes.standing import Standing, node_standing
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
@@ -36,7 +36,7 @@ from pvefleet.findings.preflight import (
     TASKS_RUNNING,
 )
 from pvefleet.membership.former_guests import former_guest_findings, overwritten_data_findings
-from pvefleet.membership.preflight_records import Candidate, Standing
+from pvefleet.membership.preflight_records import Candidate
 from pvefleet.membership.separated_guests import rejoin_steps
 from pvefleet.storage.types import local_location
 

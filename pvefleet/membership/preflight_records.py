@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.cluster.nodes.standing import Standing as Standing
+from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.cluster.report import ClusterReport, LinkAddress, SuiteTest
 from pvefleet.core.finding import Severity
 from pvefleet.core.program import PROGRAM

@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Iterator, Sequence
 
 from pvefleet.cluster.membership import newest_corosync_conf
-from pvefleet.cluster.nodes.standing import cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.cluster.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.quorum.qdevice import is_qdevice_voting
 from pvefleet.cluster.runs.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
@@ -29,7 +29,6 @@ from pvefleet.findings.qdevice import (
     QNETD_UNREACHABLE,
     QNETD_USED_BY_OTHERS,
 )
-from pvefleet.membership.preflight_records import Standing
 from pvefleet.membership.removal import is_qdevice_removed
 
 _NO_FACTS = QnetdFacts("", ())

@@ -10,7 +10,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import is_in_nodelist
 from pvefleet.cluster.nodes import references as node_references
 from pvefleet.cluster.nodes.separated import separated_nodes
-from pvefleet.cluster.nodes.standing import node_standing
+from pvefleet.cluster.nodes.standing import Standing, node_standing
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
@@ -43,7 +43,6 @@ from pvefleet.findings.removal import (
 from pvefleet.findings.rescue import failover_command
 from pvefleet.guests.replicas import last_copy
 from pvefleet.membership import removal
-from pvefleet.membership.preflight_records import Standing
 from pvefleet.membership.remove_drain import incoming_jobs
 
 _DRAIN = (

@@ -12,6 +12,7 @@ from operator import ne
 from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.releases import CONNTRACK_SINCE, release_of
 from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, effective_target
@@ -41,7 +42,6 @@ from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.findings.rescue import salvage_command
 from pvefleet.guests import owed, startup
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.old_volumes import old_volumes
 from pvefleet.guests.placement import transfer_fit
@@ -49,7 +49,7 @@ from pvefleet.guests.placement.fit import Doubt, Fit, Need, Obstacle
 from pvefleet.guests.placement.migration_volumes import CopiedVolume, copied_volumes, fully_copied_disks, sent_by_zfs
 from pvefleet.guests.placement.node_fit import can_migrate, can_start, migrating_guest, needs_of
 from pvefleet.guests.placement.prerequisites import replica_obstacles
-from pvefleet.guests.placement.replica_fit import REPLICA_READS, PlannedReplica, overwrite_findings, why_unsendable
+from pvefleet.guests.placement.replica_fit import REPLICA_READS, overwrite_findings, why_unsendable
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.placement.target_node import TargetNode, target_node
 from pvefleet.guests.placement.volume_fit import cloud_init_images, misplaced_disks
@@ -363,7 +363,7 @@ def _storage_change_obstacles(node: Destination, guest: Guest, *, by_ha: bool) -
 
 def _overwritten(node: Destination, guest: Guest, job: ReplicationJob) -> Iterator[str]:
     """Yield an obstacle if the migration, which runs the job to the target, would overwrite data only that node has."""
-    found = next(overwrite_findings(node.facts, PlannedReplica(job.id, guest.node, node.to)), None)
+    found = next(overwrite_findings(node.facts, JobPlace(job.id, guest.node, node.to)), None)
     if found is None:
         return
     if found.code != REPLICATION_OVERWRITES_DATA:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.advice import suggest
@@ -17,7 +18,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import why_left_to_ha
 from pvefleet.failover.decision import NotMoved
 from pvefleet.failover.from_replica import ReplicaRecovery
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import memory_mib, selector_scope
 from pvefleet.guests.placement.fit import Doubt, Fit, doubt_findings
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap

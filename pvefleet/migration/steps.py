@@ -19,8 +19,8 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import salvage
 from pvefleet.guests.placement.volume_fit import image_removal_argv, is_image_volume_id, volumes_are_absent
 from pvefleet.guests.steps import gates, guest_marks, guest_state
-from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.pending_imports import STALE_IMPORT_READS, no_stale_import
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.migration.destination import Migration
 from pvefleet.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.providers import Outage, outage_of
 from pvefleet.runbooks.drill_report import DrillMethod, GuestDrill
 

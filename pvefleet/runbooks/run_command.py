@@ -33,7 +33,6 @@ from pvefleet.runbooks.report import RunbookReport
 from pvefleet.runbooks.run_report import STARTS_WHAT_RAN, journaled_runbook, run_report, run_summary, runs_of_commands
 from pvefleet.views.present import present_plan
 
-shown = run_report
 _GATE_NOT_TESTED = "The conditions of step 1 were not tested: nothing from this file runs until you confirm the run."
 
 

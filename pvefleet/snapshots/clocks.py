@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 from statistics import median_low
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.machine import Machine
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
-from pvefleet.guests.inventory import Guest
 from pvefleet.snapshots.listing import MAX_CLOCK_SKEW, future_findings, taken_at
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, ClassVar
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import Check, is_blocked
@@ -36,7 +37,7 @@ from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.snapshots import SNAPSHOT_NAME_TAKEN_ON_DISK, SNAPSHOTS_UNSUPPORTED
 from pvefleet.guests.ceph_pools import full_pool_findings
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selection import SelectedGuests, require_guest_list, select_guests
 from pvefleet.guests.steps import guest_marks
 from pvefleet.guests.steps.diagnosis import guest_diagnosis

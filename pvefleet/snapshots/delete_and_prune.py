@@ -8,6 +8,7 @@ from functools import lru_cache, partial
 from typing import ClassVar
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.nodes.thin_pools import PoolFault
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.report import GuestState
@@ -43,7 +44,6 @@ from pvefleet.findings.snapshots import (
     GUESTS_WITHOUT_DISKS,
     SNAPSHOTS_UNKNOWN,
 )
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.replicas import lost_disks, snapshot_disks
 from pvefleet.guests.replicas.lost_disks import WithoutDisks

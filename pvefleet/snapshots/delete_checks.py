@@ -9,6 +9,7 @@ from fnmatch import fnmatchcase
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -26,7 +27,6 @@ from pvefleet.findings.snapshots import (
     SNAPSHOT_NEEDS_FORCE,
     VMS_PAUSE_DURING_DELETION,
 )
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.lost_disks import guests_without_disks
 from pvefleet.guests.replicas.snapshot_disks import (
     datasets_without_snapshot,

@@ -7,10 +7,11 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 from pvefleet.cluster.advice.deletion import Deletion
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.verdict import Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import Guest, guests_by_vmid
+from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.volume_users import configs_are_complete, guests_are_idle, users_of, volume_is_unreferenced

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import filterfalse
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import ReplicationView, replication_view
 from pvefleet.cluster.replicas.volumes import dataset_of
 from pvefleet.cluster.report_fields import common_fields
@@ -15,7 +16,6 @@ from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.replicas.lost_disks import guests_without_disks, lost_disk_findings
 from pvefleet.guests.replicas.snapshot_disks import (

@@ -10,13 +10,13 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.releases import dotted
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import dataset_of, first_volume, local_disks, replicated_volumes
 from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS, pinned_version
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.storage_fit import NodeStorages, node_storages
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node

@@ -13,6 +13,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import cluster_health
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs import detached_tasks as tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, blocked, failed_permanently, unmet
@@ -47,7 +48,6 @@ from pvefleet.findings.snapshots import (
 )
 from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.ceph_pools import full_pool_findings
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.provider_findings import guest_stop_findings, guest_stop_impact
@@ -59,10 +59,10 @@ from pvefleet.guests.steps import guest_marks, guest_state
 from pvefleet.guests.steps.diagnosis import guest_diagnosis
 from pvefleet.guests.steps.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGuest
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
-from pvefleet.guests.steps.guest_state import GuestPromise
 from pvefleet.guests.steps.pending_imports import blocking_import_findings, with_import_gate
 from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.guests.steps.start_stop import hard_stop_step
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.thin_pools import unwritable_pool_findings
 from pvefleet.ha import crm_commands, release_guests

@@ -9,6 +9,7 @@ from math import inf
 from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
@@ -27,7 +28,6 @@ from pvefleet.findings.snapshots import (
     ROLLBACK_WOULD_STOP_AND_FAIL,
     UNMANAGED_SNAPSHOTS_BLOCK,
 )
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replicas.snapshot_disks import (
     REPLICATION_PREFIX,
     jobs_of,

@@ -9,11 +9,12 @@ from shlex import join
 from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import first_volume, is_volume
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import StorageVolumes
-from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import volumes_of

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.report import GuestState
@@ -18,7 +19,7 @@ from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS, LockedGuest
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.guests.inventory import CLONE_LOCKS, Guest, RunningTasks, running_tasks
+from pvefleet.guests.inventory import CLONE_LOCKS, RunningTasks, running_tasks
 from pvefleet.guests.locks.findings import lock_findings
 from pvefleet.guests.locks.kinds import HIBERNATED
 from pvefleet.guests.real_state_findings import ha_resources

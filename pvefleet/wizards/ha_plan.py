@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import Refused, UsageError
@@ -21,7 +22,7 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import parse
 from pvefleet.ha import resources_command, rules_command

@@ -26,7 +26,7 @@ from pvefleet.evidence.build_evidence import probe_targets
 from pvefleet.fleet.addresses import direct_addresses
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.inventory import load_inventory
-from pvefleet.fleet.ssh.hostkeys import HostKey
+from pvefleet.fleet.ssh.known_hosts import HostKey
 from tests.access.discovered_cluster import Cluster
 from tests.support.in_memory.world import World
 from tests.support.scenarios.closed_ports import closed_port

@@ -17,7 +17,7 @@ from pvefleet.core.errors import InventoryError, UsageError
 from pvefleet.core.inventory import Inventory
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.paths import project_root, require_hosts_toml
-from pvefleet.fleet.ssh.hostkeys import HostKey
+from pvefleet.fleet.ssh.known_hosts import HostKey
 
 NOBODY = 65534
 

@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint
-from pvefleet.fleet.ssh import hostkeys
+from pvefleet.fleet.ssh import hostkeys, known_hosts
 from pvefleet.fleet.ssh.node import SshNode
 from tests.support.ssh_server import SshServer
 from tests.support.ssh_site import HOST_KEYS, Site
@@ -127,7 +127,7 @@ class TestTrust:
         site.known_hosts.unlink()
         key = hostkeys.fetch_host_key(site.entry("pve01", server.endpoint))
         assert (key.name, key.fingerprint) == ("pve01", HOST_KEYS["pve01"].fingerprint)
-        assert hostkeys.append(site.known_hosts, key)
+        assert known_hosts.append(site.known_hosts, key)
         assert site.node(server).run(("true",), timeout=5).exit == 0
         assert server.logins == 1
 

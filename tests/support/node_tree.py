@@ -11,7 +11,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 from pvefleet.facts.changes import document, program
-from pvefleet.facts.changes.section import NodeChanges, parse_node_changes
+from pvefleet.facts.changes.document import NodeChanges
+from pvefleet.facts.changes.section import parse_node_changes
 
 DAY = 86_400
 

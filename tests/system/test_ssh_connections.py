@@ -17,7 +17,7 @@ from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachabl
 from pvefleet.core.node import Node
 from pvefleet.fleet.fanout import fan_out
 from pvefleet.fleet.inventory import load_inventory
-from pvefleet.fleet.ssh import hostkeys
+from pvefleet.fleet.ssh import hostkeys, known_hosts
 from pvefleet.fleet.ssh.connect import ssh_nodes
 from pvefleet.fleet.ssh.node import SshNode
 from tests.support.labs import shared_lab
@@ -71,7 +71,7 @@ def test_fan_out_to_lab_nodes_returns_the_host_name_of_each_node(nodes: tuple[Ss
 def test_host_keys_of_the_lab_nodes_match_the_pinned_keys(lab: Lab) -> None:
     for entry in load_inventory(lab.hosts_toml).nodes:
         shown = hostkeys.fetch_host_key(entry)
-        assert shown.base64 in {key.base64 for key in hostkeys.pinned_keys(lab.known_hosts, entry.name)}
+        assert shown.base64 in {key.base64 for key in known_hosts.pinned_keys(lab.known_hosts, entry.name)}
 
 
 def test_binary_stdin_and_stdout_pass_through_a_real_sshd_unchanged(nodes: tuple[SshNode, ...]) -> None:

@@ -251,10 +251,10 @@ def open_cluster(fleet: Fleet, inventory: Inventory, name: str) -> Fleet:
 
 def pin_host_keys(inventory: Inventory, keys: Sequence[HostKey]) -> None:
     """Append *keys* to the inventory's known_hosts file."""
-    from pvefleet.fleet.ssh import hostkeys
+    from pvefleet.fleet.ssh import known_hosts
 
     for key in keys:
-        hostkeys.append(inventory.known_hosts, key)
+        known_hosts.append(inventory.known_hosts, key)
 
 
 def _login_error(error: NodeError | None) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, Value
-from pvefleet.facts.changes.section import NodeChanges
 
 _AUTHKEY = Key(ItemKind.FILE, "/etc/corosync/authkey")
 _AUTHKEY_ACCESS = ("0400 root:root", "0644 root:root")

@@ -9,9 +9,10 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from difflib import SequenceMatcher
 
+from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, Value, is_same
 from pvefleet.facts.changes.scan_on_node import part_of
-from pvefleet.facts.changes.section import CHANGES, NodeChanges
+from pvefleet.facts.changes.section import CHANGES
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.node_runtime.allow_list.lines import without_digits
 

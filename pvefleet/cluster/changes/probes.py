@@ -8,13 +8,10 @@ from dataclasses import dataclass
 
 from pvefleet.cluster.changes.describe import describe
 from pvefleet.cluster.changes.model import Change, Difference
-from pvefleet.cluster.changes.suspects import Failure, ObjectKind
 from pvefleet.core.advice import NextStep, native_step
+from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.formatting import count, span
-from pvefleet.core.native_errors import first_specific_error
 from pvefleet.facts.changes.items import ItemKind
-
-__all__ = ["Probe", "first_specific_error", "probes", "suspect_lines"]
 
 MAX_DIFF_LINES = 6
 

@@ -10,10 +10,8 @@ from enum import IntEnum
 from pvefleet.cluster.changes.expected_differences import without_expected_differences
 from pvefleet.cluster.changes.model import Change, Difference, changed_lines, cluster_changes, differences
 from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, is_same
-from pvefleet.facts.changes.section import NodeChanges
-
-__all__ = ["MAX_SUSPECTS", "Failure", "ObjectKind", "possible_repair", "suspects"]
 
 MAX_SUSPECTS = 3
 _RECENT_SECONDS = 86_400

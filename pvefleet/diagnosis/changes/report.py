@@ -24,7 +24,8 @@ from pvefleet.diagnosis.changes.rows import (
     last_healthy_time,
     timestamp,
 )
-from pvefleet.facts.changes.section import CHANGES, NodeChanges
+from pvefleet.facts.changes.document import NodeChanges
+from pvefleet.facts.changes.section import CHANGES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.actions import ACTION_TASKS, UPDATES
 from pvefleet.findings.output import SOURCE_UNREAD

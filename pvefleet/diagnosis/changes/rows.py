@@ -10,8 +10,8 @@ from datetime import UTC, datetime
 from pvefleet.cluster.changes.describe import describe
 from pvefleet.cluster.changes.expected_differences import without_expected_differences
 from pvefleet.cluster.changes.model import Change, cluster_changes, differences
+from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, is_same
-from pvefleet.facts.changes.section import NodeChanges
 from pvefleet.facts.guests.actions import GuestAction
 
 _CLOCK_TOLERANCE = 3.0

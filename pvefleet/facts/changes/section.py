@@ -11,8 +11,6 @@ from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.node_runtime.programs import python_program
 
-__all__ = ["CHANGES", "PROGRAM_MODULE", "NodeChanges", "parse_node_changes"]
-
 PROGRAM_MODULE = f"{__package__}.program"
 
 

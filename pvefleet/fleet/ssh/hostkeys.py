@@ -12,10 +12,8 @@ from pvefleet.fleet.addresses import direct_addresses
 from pvefleet.fleet.ssh.connection import prefer_key_types
 from pvefleet.fleet.ssh.dial import Deadline, LoginProgress, close_stream, set_tcp_options
 from pvefleet.fleet.ssh.failures import LoginStage
-from pvefleet.fleet.ssh.known_hosts import HostKey, HostKeysError, append, pinned_keys, read
+from pvefleet.fleet.ssh.known_hosts import HostKey
 from pvefleet.fleet.ssh.route_race import Route, race_routes
-
-__all__ = ["HostKey", "HostKeysError", "append", "fetch_host_key", "find_host_key_and_route", "pinned_keys", "read"]
 
 
 def fetch_host_key(

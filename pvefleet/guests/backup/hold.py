@@ -29,7 +29,6 @@ from pvefleet.facts.section import Reads
 from pvefleet.guests.backup.hold_program import LOCKS
 from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.owed import ended_holds
-from pvefleet.guests.owed import held_guests as held_guests
 from pvefleet.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.node_runtime.programs import python_program

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import manual_step, pvefleet_step, suggest
@@ -27,7 +28,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import Seen
 from pvefleet.findings.standby import COUNTERPART_IS_NEWER, COUNTERPART_MAY_RUN, SITE_UNKNOWN
 from pvefleet.guests.backup.restore_tests import guest_identity, is_test_guest
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.steps.gates import format_vmids, quorate_nodes

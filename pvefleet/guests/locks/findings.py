@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster.advice_facts import with_advice_facts
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -20,7 +21,6 @@ from pvefleet.findings.guests import (
     SNAPSHOT_MAY_BE_INCOMPLETE,
     STALE_GUEST_LOCK,
 )
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks.kinds import HIBERNATED, UNFINISHED, needs_rollback, unlock_advice
 from pvefleet.guests.owed import held_guests
 

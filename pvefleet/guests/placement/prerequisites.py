@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.replicas.volumes import replicated_volumes
 from pvefleet.cluster.report import GuestState
@@ -18,7 +19,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.node_logins import MIGRATION, REPLICATION
 from pvefleet.guests.backup.backups import disks_outside_backup
-from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.host_tuning import host_tuning_findings

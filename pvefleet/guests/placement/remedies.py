@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from shlex import quote
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.cpu_models import required_cpu_flags
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks.kinds import HIBERNATED, unlock_advice
 from pvefleet.guests.needs import passthrough_devices
 from pvefleet.guests.placement.fit import Fit, Need, Obstacle

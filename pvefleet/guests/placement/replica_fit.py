@@ -73,10 +73,6 @@ def why_unsendable(datasets: Iterable[str], source: tuple[str, Pool], target: tu
     return ""
 
 
-PlannedReplica = JobPlace
-"""A replica that is to be created or updated, identified by its job and nodes."""
-
-
 def replica_fit_findings(
     facts: ClusterFacts, wanted: Iterable[JobPlace], *, enabled: Iterable[JobPlace] = ()
 ) -> Iterator[Finding]:

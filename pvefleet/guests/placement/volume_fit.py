@@ -12,6 +12,7 @@ from dataclasses import replace
 from shlex import join
 
 from pvefleet.cluster.advice.deletion import Deletion
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.replicas.target_only import pool_of, replicated_datasets
@@ -25,7 +26,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.needs import effective_options
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.storage_fit import node_storages

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from itertools import islice
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.cluster.report import GuestState
@@ -17,7 +18,7 @@ from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement import prerequisites, transfer_fit
 from pvefleet.guests.placement.fit import Obstacle
 from pvefleet.guests.placement.replica_fit import REPLICA_READS

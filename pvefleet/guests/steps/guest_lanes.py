@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.engine.commands import UNLIMITED, Command, Queued
 from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.steps import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.storages import shared_storages
 

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Blocker, Check, Verdict, blocked, unmet
 from pvefleet.core.advice import pvefleet_step
@@ -22,12 +23,9 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.steps.diagnosis import placement_diagnosis
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.state_deviations import Deviation, GuestPromise, Outlook, deviations
-
-__all__ = ["GuestPromise"]
 
 READS = frozenset({GUESTS, GUEST_TASKS, HA})
 TIMEOUT = 180.0

@@ -10,7 +10,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.steps import guest_marks
-from pvefleet.guests.steps.guest_state import GuestPromise
+from pvefleet.guests.steps.state_deviations import GuestPromise
 
 
 def guest_repairs(facts: ClusterFacts, *, promise: GuestPromise) -> Iterator[NextStep]:

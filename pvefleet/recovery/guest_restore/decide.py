@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.advice import suggest
@@ -21,9 +22,10 @@ from pvefleet.failover.starts import DEFAULT_START, forecast_states, is_wanted_r
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
 from pvefleet.guests import owed
 from pvefleet.guests.backup import hold, other_site, standby
-from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.old_volumes import own_local_volumes
+from pvefleet.guests.owed import held_guests
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.guests.startup import start_rank
 from pvefleet.guests.storages import storages_of
@@ -134,7 +136,7 @@ class _Planner:
     def __init__(
         self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
     ) -> None:
-        view, held, nodes = replication_view(facts), hold.held_guests(facts).or_none, checks.cluster_nodes(facts)
+        view, held, nodes = replication_view(facts), held_guests(facts).or_none, checks.cluster_nodes(facts)
         hint = suggest(f"{PROGRAM} cluster.status")
         if why := checks.why_cluster_is_not_ready(facts):
             raise Refused(f"cannot restore guests: {why}", hint=hint)
@@ -441,7 +443,7 @@ def starts_after_node_failure(facts: ClusterFacts, guest: Guest, ha_state: str) 
         return _starts_at_boot(guest, ha_state, onboot=False)
     needs = needs_from_config(guest.vmid, guest.type, guest.conf, {})
     was_running = forecast_states(facts, guest.node).get(guest.vmid)
-    is_held = guest.vmid in hold.held_guests(facts).or_else(())
+    is_held = guest.vmid in held_guests(facts).or_else(())
     return not needs.template and is_wanted_running(DEFAULT_START, needs, was_running, may_be_held=is_held)
 
 

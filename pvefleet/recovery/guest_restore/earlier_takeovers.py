@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.inventory import Standby
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.guests.backup import hold, other_site
-from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.backup import other_site
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.owed import held_guests
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.recovery.guest_restore import checks
 from pvefleet.recovery.guest_restore.choice import ChosenBackup, points_of
@@ -19,7 +21,7 @@ READS = frozenset({TAKEOVERS, TASKS, TASK_HISTORY})
 
 def _is_restored_and_held(facts: ClusterFacts, guest: Guest, record: Takeover) -> bool:
     """Check that the recorded restore has finished, and that pvefleet has not started the guest since."""
-    held = hold.held_guests(facts).value.get(guest.vmid)
+    held = held_guests(facts).value.get(guest.vmid)
     if not (held and held.complete and held.from_backup):
         return False
     return checks.has_receipt(facts, node=guest.node, receipts=(f"restored-{guest.vmid}-{record.key}",)).met
@@ -34,7 +36,7 @@ def restore_key(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | Non
 
 def current_takeovers(facts: ClusterFacts, source: Standby | None) -> dict[int, Takeover]:
     """Return the records of the guests that were restored from *source* and not handed back, by their VMIDs there."""
-    held, found = hold.held_guests(facts).or_none, {}
+    held, found = held_guests(facts).or_none, {}
     for guest in guest_inventory(facts).guests:
         record = other_site.takeover_of(facts, guest)
         if held is None or record is None or source is None or record.source != source.source:

@@ -11,6 +11,7 @@ from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import guest_uid
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
 from pvefleet.cluster.replicas.model import replication_view
@@ -42,13 +43,13 @@ from pvefleet.findings.guest_restore import (
     VOLUME_IS_REPLICA,
 )
 from pvefleet.findings.unexplained_data import UNEXPLAINED_DISKS
-from pvefleet.guests.backup import hold
 from pvefleet.guests.comparison.compare import compare_with_config
 from pvefleet.guests.comparison.disks import missing_disks
 from pvefleet.guests.comparison.findings import data_finding, doubt_findings
 from pvefleet.guests.comparison.staleness import awaits_verification, is_from_rebuild, recent_rebuild
-from pvefleet.guests.inventory import Guest, guest_inventory, guests_by_vmid
+from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.needs import needs_from_config
+from pvefleet.guests.owed import held_guests
 from pvefleet.guests.replicas.state import latest_common_snapshot
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
@@ -236,7 +237,7 @@ def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
         return f"an HA resource with the VMID {vmid} exists"
     if jobs := [job.id for job in replication_view(facts).jobs_of(vmid)]:
         return f"replication job {jobs[0]} exists"
-    return f"guest {vmid} is held after an unfinished restore" if vmid in hold.held_guests(facts).or_else(()) else ""
+    return f"guest {vmid} is held after an unfinished restore" if vmid in held_guests(facts).or_else(()) else ""
 
 
 @cached_per_facts

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
@@ -21,7 +22,6 @@ from pvefleet.facts.storage.separate_storages import UNRESPONSIVE
 from pvefleet.failover.placement import PlacementTerms, place_guests
 from pvefleet.findings.guest_restore import NO_TARGET, TARGET_STORAGE_FULL, THIN_STORAGE_MAY_FILL
 from pvefleet.guests.ceph_pools import full_pools_by_storage
-from pvefleet.guests.inventory import Guest
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.placement.fit import Need
 from pvefleet.guests.placement.node_fit import can_start

@@ -15,11 +15,11 @@ from pvefleet.facts.backup.backups import RESTORE_POINTS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guest_restore import DELETED_GUESTS_SKIPPED
 from pvefleet.findings.standby import SOURCE_BACKUPS_MISSING, SOURCE_GUESTS_UNKNOWN
-from pvefleet.guests.backup import hold
 from pvefleet.guests.backup.other_site import SiteGuests, link_of
 from pvefleet.guests.backup.restore_points import restore_points
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
+from pvefleet.guests.owed import held_guests
 from pvefleet.guests.selector import Candidate, SelectorScope, TermKind, parse, select
 from pvefleet.recovery.guest_restore.choice import points_of
 from pvefleet.recovery.guest_restore.options import RestoreOptions
@@ -32,7 +32,7 @@ def selected_vmids(
 
     With ``--from``, the selector refers to *source_guests*. If these are unknown, each guest with a backup counts.
     """
-    inventory, selector, held = guest_inventory(facts), parse(options.guests), hold.held_guests(facts).or_none
+    inventory, selector, held = guest_inventory(facts), parse(options.guests), held_guests(facts).or_none
     if not inventory.known or (options.held and held is None):
         raise Refused("no node returned the list of guests and their holds", hint=suggest(f"{PROGRAM} cluster.status"))
     ranges = [term for term in selector.terms if term.kind is TermKind.RANGE]
@@ -63,7 +63,7 @@ def _awaiting_restore(facts: ClusterFacts, options: RestoreOptions, source_guest
 
     A restore may keep part of a hold, which does not count.
     """
-    site, holds = options.source.source if options.source else "", hold.held_guests(facts).or_else({})
+    site, holds = options.source.source if options.source else "", held_guests(facts).or_else({})
     held = {vmid for vmid, guest in holds.items() if guest.site == site and not guest.released}
     known = SiteGuests(source_guests) if source_guests else None
     renumbered = {}

@@ -36,6 +36,7 @@ from pvefleet.guests.placement.replica_fit import REPLICA_READS, reenabling_lose
 from pvefleet.guests.startup import Position, start_waves
 from pvefleet.guests.steps import gates, guest_lanes, guest_state, pending_imports, start_stop
 from pvefleet.guests.steps.guest_marks import is_not_locked_by_task
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.recovery.guest_restore import checks, takeover
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, format_time
@@ -87,7 +88,7 @@ def restore_lanes(
     for vmid, code in premise.blocked:
         reason = f"{kind_by_code(code).name} ({code})"
         yield Lane((blocked_step(f"blocked/{vmid}", f"restore guest {vmid} (blocked)", reason),))
-    promises = [guest_state.GuestPromise(guest.vmid, guest.type, True) for guest in premise.guests if guest.start]
+    promises = [GuestPromise(guest.vmid, guest.type, True) for guest in premise.guests if guest.start]
     if verification := guest_state.verification_step(promises, id="health"):
         yield Lane(verification, final=True)
 

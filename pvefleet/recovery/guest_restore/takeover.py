@@ -9,6 +9,7 @@ from itertools import count
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
@@ -22,7 +23,7 @@ from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
 from pvefleet.guests.backup import hold, other_site
 from pvefleet.guests.backup.other_site import SiteLink
 from pvefleet.guests.backup.restore_tests import guest_identity
-from pvefleet.guests.inventory import Guest
+from pvefleet.guests.owed import held_guests
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
@@ -116,7 +117,7 @@ def own_instance(facts: ClusterFacts, backup: ChosenBackup, guests: Mapping[int,
     existing, link = guests.get(backup.vmid), site_link(backup)
     if _is_same_guest(backup, existing):
         return existing
-    records, held = other_site.takeover_records(facts).value, hold.held_guests(facts).value
+    records, held = other_site.takeover_records(facts).value, held_guests(facts).value
     # Clones share their UUID, so the VMID at the source or the name must match too.
     vmids = [vmid for vmid, record in records.items() if (record.source, record.source_vmid) == (link.site, link.vmid)]
     vmids += [

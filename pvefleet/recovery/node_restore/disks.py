@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.target_only import Pool, describe_writes, pool_of, unavailable_for_guest
@@ -19,9 +20,7 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.comparison import compare
 from pvefleet.guests.comparison.model import Comparison
-from pvefleet.guests.comparison.staleness import HOLDER as HOLDER
-from pvefleet.guests.comparison.staleness import is_from_rebuild
-from pvefleet.guests.inventory import Guest
+from pvefleet.guests.comparison.staleness import HOLDER, is_from_rebuild
 from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.storage.types import is_local_zfs, type_of
 

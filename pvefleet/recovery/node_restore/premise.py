@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from pvefleet.facts.backup.node_restore import ORIGIN
+from pvefleet.guests.comparison.staleness import HOLDER
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.node_runtime.programs import python_program
 from pvefleet.recovery.backup.contents import PVE, BackupFile
 from pvefleet.recovery.backup.withheld import listing
 from pvefleet.recovery.node_restore import cluster_files, host_files
-from pvefleet.recovery.node_restore.disks import HOLDER
 from pvefleet.recovery.node_restore.network import NetworkPlan, network_files, with_new_names
 from pvefleet.recovery.node_restore.situation import Inputs, Mode
 

@@ -32,7 +32,7 @@ from pvefleet.findings.standby import STANDBY_NOT_CHECKED
 from pvefleet.findings.unexplained_data import DATA_NOT_COMPARED
 from pvefleet.guests.backup import standby
 from pvefleet.guests.comparison import compare
-from pvefleet.guests.comparison.staleness import awaits_verification, is_from_rebuild
+from pvefleet.guests.comparison.staleness import HOLDER, awaits_verification, is_from_rebuild
 from pvefleet.guests.start_checks import missing_options_finding
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.pending_imports import blocking_import_findings, imports_into
@@ -70,7 +70,7 @@ class RestoreNode(Procedure[RestorePremise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    name: ClassVar[str] = disks.HOLDER
+    name: ClassVar[str] = HOLDER
     traits = Traits(
         depends_on=tuple(
             map(

@@ -19,6 +19,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.backup import hold
+from pvefleet.guests.owed import held_guests
 
 COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS, ZFS}
 _TIMEOUT = 30.0
@@ -34,7 +35,7 @@ def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled:
 
 def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
     """Check that a run of *job* would destroy nothing on its target. *facts* must hold COMPARISON_READS."""
-    view, held = replication_view(facts), hold.held_guests(facts).or_none
+    view, held = replication_view(facts), held_guests(facts).or_none
     entry = view.jobs_by_id.get(job)
     if entry is None or held is None:
         return unmet("the job or the held guests could not be read")

@@ -26,6 +26,7 @@ from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Login, Reads
 from pvefleet.guests.backup import hold
 from pvefleet.guests.comparison.compare import compare_with_config
+from pvefleet.guests.comparison.staleness import HOLDER
 from pvefleet.guests.owed import WITHOUT_CONFIG
 from pvefleet.guests.owed_steps import forget_starts_step, owe_starts_step
 from pvefleet.guests.steps.gates import format_vmids
@@ -246,7 +247,7 @@ class RestoreSteps:
         if is_fresh:
             yield from self._host_steps()
         if early:
-            yield hold.hold_step(premise.source, early, id="hold", by=disks.HOLDER, gate=(self._absent,))
+            yield hold.hold_step(premise.source, early, id="hold", by=HOLDER, gate=(self._absent,))
         if premise.jobs and premise.has_quorum:
             yield replication_jobs.disable_step(premise.source or node, premise.jobs)
         if premise.mode in (Mode.JOIN, Mode.REBUILD):
@@ -260,7 +261,7 @@ class RestoreSteps:
         if is_fresh or premise.added:
             yield self._discard()
         if late := [vmid for vmid in premise.hold if vmid not in early]:
-            yield hold.hold_step(node, late, id="hold-joined", by=disks.HOLDER, gate_timeout=_SHORT_TIMEOUT)
+            yield hold.hold_step(node, late, id="hold-joined", by=HOLDER, gate_timeout=_SHORT_TIMEOUT)
         if premise.missing_options:
             yield hold.missing_options_step(node, dict(premise.missing_options))
         yield from map(_finish, premise.finishing)
@@ -393,7 +394,7 @@ def record_steps(node: str, premise: RestorePremise) -> Iterator[Step]:
     if premise.unrecorded:
         reasons = dict.fromkeys(premise.unrecorded, "it had no configuration after the rebuild")
         title = f"record the missing configuration of {format_vmids(premise.unrecorded)}"
-        yield owe_starts_step(node, reasons, id="unconfigured", title=title, by=disks.HOLDER, event=WITHOUT_CONFIG)
+        yield owe_starts_step(node, reasons, id="unconfigured", title=title, by=HOLDER, event=WITHOUT_CONFIG)
     if premise.settled:
         yield forget_starts_step(node, premise.settled, id="unconfigured/settled")
     if premise.stopped_backups:
@@ -418,7 +419,7 @@ def guest_lane(guest: PlacedGuest, premise: RestorePremise, accepted: Accepted, 
     )
     reasons = {guest.vmid: "it was held when its node booted"}
     owe = [
-        owe_starts_step(guest.node, reasons, id=f"owed/{vmid}", by=disks.HOLDER, event=event or attempt)
+        owe_starts_step(guest.node, reasons, id=f"owed/{vmid}", by=HOLDER, event=event or attempt)
         for vmid, event in premise.starts
         if vmid == guest.vmid
     ]

@@ -9,7 +9,8 @@ import pytest
 
 from pvefleet.cluster.changes.describe import Description, describe
 from pvefleet.cluster.changes.model import cluster_changes, differences
-from pvefleet.cluster.changes.suspects import Failure, ObjectKind, suspects
+from pvefleet.cluster.changes.suspects import suspects
+from pvefleet.core.failure import Failure, ObjectKind
 from tests.support.node_tree import DAY, NodeTree
 
 LOCAL, THIN = "dir: local\n\tpath /var/lib/vz\n", "lvmthin: local-lvm\n\tthinpool data\n"

@@ -3,8 +3,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.changes.model import Change
-from pvefleet.cluster.changes.probes import first_specific_error, probes, suspect_lines
-from pvefleet.cluster.changes.suspects import Failure, ObjectKind
+from pvefleet.cluster.changes.probes import probes, suspect_lines
+from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.native_errors import first_specific_error
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, plain_value
 
 LXC_GENERIC = """\

@@ -7,14 +7,15 @@ from typing import Any
 
 import pytest
 
+from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.guests.placement.replica_fit import PlannedReplica, replica_fit_findings, run_loses_no_data
+from pvefleet.guests.placement.replica_fit import replica_fit_findings, run_loses_no_data
 from tests.support.in_memory.state.pools import GIB
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World, make_storage_world
 
 DISK = "vm-100-disk-0"
-REPLICA = PlannedReplica("100-0", "pve01", "pve02")
+REPLICA = JobPlace("100-0", "pve01", "pve02")
 
 
 def make_world(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> World:
@@ -25,7 +26,7 @@ def make_world(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> World:
     return world
 
 
-def codes(world: World, *replicas: PlannedReplica) -> list[tuple[str, str]]:
+def codes(world: World, *replicas: JobPlace) -> list[tuple[str, str]]:
     findings = replica_fit_findings(world.replication(ZFS), replicas or (REPLICA,))
     return [(finding.code, finding.subject) for finding in findings]
 
@@ -126,7 +127,7 @@ def test_replicas_that_fit_separately_can_exceed_the_free_space_of_the_target_to
     world.vm(101, "pve01", "scsi0: local-zfs:vm-101-disk-0\n")
     world.add_replicas(101, "pve01")
     world.pools.free["pve02"] = 6 * GIB
-    other = PlannedReplica("101-0", "pve01", "pve02")
+    other = JobPlace("101-0", "pve01", "pve02")
 
     assert codes(world, REPLICA) == codes(world, other) == []
     assert codes(world, REPLICA, other) == [("JOB-E-0003", "pve02")]

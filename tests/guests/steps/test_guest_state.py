@@ -19,7 +19,8 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.guests.steps import guest_state
-from pvefleet.guests.steps.guest_state import GuestPromise, guests_as_promised, verification_step
+from pvefleet.guests.steps.guest_state import guests_as_promised, verification_step
+from pvefleet.guests.steps.state_deviations import GuestPromise
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
