@@ -15,6 +15,7 @@ from pvefleet.snapshots.orphan_proof import UNKNOWN_OWNER
 from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.snapshots.report import OrphansReport
 from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support.in_memory.state.storages import volumes_answer
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.storage_captures import storage_capture
 
@@ -38,9 +39,8 @@ def test_snapshots_in_the_output_of_the_real_lvs_are_no_orphans_and_can_be_rolle
     world = make_storage_world()
     world.vm(100, "pve01", with_snapshots("scsi0: local-lvm:vm-100-disk-0\nscsi1: local-lvm:vm-100-disk-1\n", "one"))
     world.ct(101, "pve01", with_snapshots("rootfs: local-lvm:vm-101-disk-0\n", "one", "before-upgrade"))
-    # Older recordings have the padding of the table.
-    names = "".join(f"name\t{line.lstrip()}\n" for line in storage_capture("lvs", "thin-volumes").out.splitlines())
-    world["pve01"].overrides["volumes"] = (0, f"storage\tlocal-lvm\tlvmthin\n{names}whole\n", "")
+    names = "".join(f"name\t{line.strip()}\n" for line in storage_capture("lvs", "thin-volumes").out.splitlines())
+    world["pve01"].overrides["volumes"] = volumes_answer({("local-lvm", "lvmthin"): f"{names}whole\n"})
 
     report = orphans_report(world)
 
@@ -129,7 +129,7 @@ def test_the_rbd_command_has_the_options_of_the_listing_and_is_omitted_without_t
     world = make_storage_world()
     world.vm(300, "pve01", "scsi0: ceph:vm-300-disk-0\n")
     rows = "".join(f"option\t{option}\n" for option in options) + "name\tvm-300-disk-0\nname\tvm-300-disk-0@vzdump\n"
-    world["pve01"].overrides["volumes"] = (0, f"storage\tceph\trbd\n{rows}whole\n", "")
+    world["pve01"].overrides["volumes"] = volumes_answer({("ceph", "rbd"): f"{rows}whole\n"})
 
     (orphan,) = orphans_report(world).orphans
 
@@ -178,12 +178,12 @@ def aliased_rbd_world(*, anonymized: bool = False) -> World:
     world.storage_cfg += "rbd: alias\n\tpool guests\n\n"
     config = with_snapshots("scsi0: ceph:vm-200-disk-0\n", "one", "before-upgrade", "ram")
     world.vm(200, "pve01", f"{config}vmstate: ceph:vm-200-state-ram\n")
-    text = ""
+    listings = {}
     for storage, case in (("alias", "alias"), ("ceph", "images")):
         row = f"rbd\t{storage_capture('rbd', case).out}"
-        text += f"storage\t{storage}\trbd\noption\t-p\noption\tguests\n"
-        text += f"{Pseudonyms(b'key').mask(row) if anonymized else row}whole\n"
-    world["pve01"].overrides["volumes"] = (0, text, "")
+        row = Pseudonyms(b"key").mask(row) if anonymized else row
+        listings[storage, "rbd"] = f"option\t-p\noption\tguests\n{row}whole\n"
+    world["pve01"].overrides["volumes"] = volumes_answer(listings)
     return world
 
 

@@ -168,7 +168,7 @@ def parse_journal(text: str, *, node: str, origin: Origin, shift: float) -> tupl
 
     *shift* is the node's clock minus the local clock.
     """
-    # A recording of an earlier release has whole messages.
+    # The node's filter is applied again, because a recording can have any content.
     events, shown = [], messages.filter_journal(text, messages.shown_part)
     for entry in dict.fromkeys(reversed(journal_json.read(shown))):
         program = entry.identifier or entry.unit.removesuffix(".service")

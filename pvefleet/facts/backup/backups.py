@@ -9,9 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import datetime
 from enum import StrEnum
 from functools import partial
 from typing import Any, Literal
@@ -195,8 +193,6 @@ print("content", json.dumps(list(kept.values()), separators=",:"))
 _TYPES = {"qemu": "qemu", "lxc": "lxc", "openvz": "lxc"}
 _FILE_FORMAT = re.compile(r"vma|tar|tgz")
 _STANDARD_NAME = re.compile(r"/vzdump-[a-z]+-\d+-\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d\.(?:vma|tar|tgz)(?:\.\w+)?$")
-_PVESM_ROW = re.compile(r"(?m)^((\S+?):\S+) +(\S+) +backup +(?:~?(\d+)|-) +(\d+) *$")
-_TIME_IN_VOLID = re.compile(r"(?:/vzdump-|:backup/)(qemu|lxc|vm|ct)[-/]\d+[-/]([-\d_T:]{19})(Z$|\.)")
 
 _Content = tuple[tuple[RestorePoint, ...], Mapping[str, int]]
 """The *backups* and *undated* of a :class:`StorageListing`."""
@@ -211,8 +207,7 @@ def _parse_answer(name: str, answers: PollAnswers) -> Seen[BackupStorages]:
 def _parse(text: str, parse_content: Callable[[str], _Content]) -> BackupStorages:
     blocks: list[dict[str, str]] = []
     skipped: dict[str, list[str]] = {"disabled": [], "delegated": []}
-    lines = _convert_pvesm_listing(text) if text.startswith("zone ") else text.split("\n")
-    for line in filter(None, lines):
+    for line in filter(None, text.split("\n")):
         key, _, value = line.partition(" ")
         if key in skipped and value:
             skipped[key].append(value)
@@ -288,30 +283,6 @@ def _restore_point(item: dict[str, Any]) -> RestorePoint:
         verification=Verification(state) if state in ("ok", "failed") else Verification.NONE,
         key=str(item.get("encrypted", "")),
     )
-
-
-def _convert_pvesm_listing(text: str) -> list[str]:
-    """Return the lines of the current format for a recording of BACKUPS or BACKUP_LIST from release 0.4.0 or older.
-
-    Such a recording has the node's UTC offset and the rows of ``pvesm list``, but not the types of the storages.
-    """
-    offset = text.partition("\n")[0].removeprefix("zone ")
-    times = dict(re.findall(r"(?m)^listed (\S+) (\d+)$", text))
-    errors = dict(re.findall(r"(?m)^(?:unread|error) (\S+) ?(.*)", text))
-    items: dict[str, list[dict[str, Any]]] = {storage: [] for storage in (*times, *errors)}
-    for volid, storage, archive_format, size, vmid in _PVESM_ROW.findall(text):
-        item = {"volid": volid, "format": archive_format, "size": int(size or 0), "vmid": vmid}
-        if named := _TIME_IN_VOLID.search(volid):
-            item["subtype"] = "lxc" if named[1] in ("lxc", "ct") else "qemu"
-            time = re.sub(r"\D", "", named[2]) + ("Z" if named[3] == "Z" else offset)
-            with suppress(ValueError):
-                item["ctime"] = datetime.strptime(time, "%Y%m%d%H%M%S%z").timestamp()
-        items.setdefault(storage, []).append(item)
-    lines = re.findall(r"(?m)^(?:disabled|delegated) \S+", text)
-    for storage, content in items.items():
-        lines += (f"storage {storage} unknown 0", f"time {times.get(storage, '')}")
-        lines.append(f"error {errors[storage]}" if storage in errors else f"content {json.dumps(content)}")
-    return lines
 
 
 def _source(

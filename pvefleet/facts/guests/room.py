@@ -150,15 +150,12 @@ def _machinery(text: str) -> HostResources:
         free=min(numbers["memory"], numbers["available"] + cache),
         cpus=numbers["cpus"],
         flags=frozenset(flag for key, _, value in lines if key == "flags" for flag in value.split()),
-        bridges=frozenset(name for key, _, value in lines for name in _bridges(key, value)),
+        bridges=frozenset(name for key, _, value in lines if key == "links" for name in _bridges(value)),
         model=next((value for key, _, value in lines if key == "model"), ""),
     )
 
 
-def _bridges(key: str, value: str) -> list[str]:
-    """Return the bridges in one line. Recordings up to release 0.5.0 have a line ``bridge NAME`` for each."""
-    if key != "links":
-        return [value] if key == "bridge" else []
+def _bridges(value: str) -> list[str]:
     try:
         # If the kernel does not know the type, ip prints an empty object for each interface.
         return [str(link["ifname"]) for link in json.loads(value) if link]

@@ -72,8 +72,7 @@ class NodeLogin:
 def _read_addresses(text: str) -> list[str]:
     document = re.search(r"^\[.*", text, re.MULTILINE)
     if document is None:
-        # Recordings up to release 0.5.0 have the text format.
-        return re.findall(r"^[0-9]+: \S+ +inet6? ([^/ ]+)", text, re.MULTILINE)
+        return []
     try:
         entries = [entry for link in json.loads(document[0]) for entry in link.get("addr_info", ())]
         return [str(entry["local"]) for entry in entries if entry.get("family") in ("inet", "inet6")]

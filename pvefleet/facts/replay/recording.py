@@ -35,6 +35,7 @@ from pvefleet.facts.guests import configs as guest_configs
 from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.facts.pve.fingerprint import fingerprint
 from pvefleet.facts.replay import file_limits as limits
+from pvefleet.facts.replay.older_outputs import current_form
 from pvefleet.facts.replay.redaction import Redactor
 from pvefleet.facts.section import Section, all_sections
 from pvefleet.facts.sources import Answer, Answers
@@ -301,7 +302,7 @@ def _load_node(folder: Folder, frame: dict[str, Any]) -> Outcome[NodeReading]:
         by_name = {
             source: Answer(
                 exit=exit_ if isinstance(exit_, int) else None,
-                stdout=limits.read(place / f"{source}.out"),
+                stdout=current_form(source, limits.read(place / f"{source}.out")),
                 stderr=limits.read(place / f"{source}.err"),
                 skipped=exit_ == "skipped",
             )

@@ -112,10 +112,7 @@ def parse_ceph(answers: Answers) -> CephFacts:
         status=answers.read("ceph-status", "ceph status", ceph_status.read),
         osds=answers.read("ceph-osds", "ceph osd dump", ceph_osd_dump.read),
         noout_by=_noout_by(answers),
-        # Recordings of 0.2.0 do not have this source.
-        hosts=answers.read("ceph-tree", "ceph osd tree", ceph_osd_tree.read)
-        if "ceph-tree" in answers.by_name
-        else None,
+        hosts=answers.read("ceph-tree", "ceph osd tree", ceph_osd_tree.read),
     )
 
 

@@ -56,7 +56,7 @@ def _read_names(text: str) -> frozenset[str]:
             return frozenset(str(row["lv_name"]) for report in json.loads(text)["report"] for row in report["lv"])
         except (ValueError, KeyError, TypeError):
             raise ParseError("lvs", "expected a JSON report of logical volumes", excerpt=text[:80]) from None
-    return frozenset(line.strip().rpartition("/")[2] for line in text.splitlines())
+    return frozenset(line.rpartition("/")[2] for line in text.splitlines())
 
 
 def _read_storages(text: str) -> LocalVolumes:

@@ -28,7 +28,7 @@ class StorageVolumes:
         complete: whether the storage was read completely.
         names: the volumes by their native names, such as ``100/vm-100-disk-0.qcow2`` or ``snap_vm-100-disk-0_before``.
         internal_snapshots: the internal snapshots of qcow2 files, each as file name and snapshot name.
-        options: the arguments with which ``rbd`` reached the pool. Recordings up to release 0.5.0 have none.
+        options: the arguments with which ``rbd`` reached the pool. Empty if they are not known.
         free_bytes: the free space in the volume group of LVM with ``saferemove``; otherwise, or if unread, None.
         image_ids: the name and ID of each RBD image. The ID is the same on every storage that has the image.
         protected: the RBD snapshots that are protected from deletion, which linked clones need.
@@ -112,8 +112,9 @@ def _parse(text: str) -> tuple[StorageVolumes, ...]:
 def _rows(text: str) -> Iterator[str]:
     """Yield the row of each storage, followed by the rows that its probe has finished."""
     outputs = {key: answer.stdout.decode() for key, answer in split_probes(text).by_name.items()}
-    # Recordings up to release 0.5.0 have no probes, and their rows are already in this order.
-    for row in outputs.get("script", text).splitlines():
+    if "script" not in outputs:
+        raise ParseError(_NAME, "expected the end of the listing", excerpt=text[:80])
+    for row in outputs["script"].splitlines():
         yield row
         if row.startswith("storage\t"):
             storage = row.split("\t")[1]
@@ -138,14 +139,11 @@ class _Listing:
             case ["whole"]:
                 self._is_complete = True
             case ["name", name]:
-                # Recordings up to release 0.5.0 have the table of lvs, which pads its column with spaces.
-                self._names.append(name.rstrip(" "))
+                self._names.append(name)
             case ["option", option]:
                 self._options.append(option)
             case ["free", number]:
                 self._free_bytes = int(number) if number.isdecimal() else None
-            case ["inside", file, snapshot]:  # Only in recordings up to release 0.5.0.
-                self._internal_snapshots.append((file, snapshot))
             case ["qemu-img", file, document]:
                 snapshots = json.loads(document).get("snapshots", ())
                 self._internal_snapshots += [(file, str(snapshot["name"])) for snapshot in snapshots]

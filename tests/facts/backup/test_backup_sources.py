@@ -12,6 +12,7 @@ import pytest
 
 from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, CACHED_BACKUP_LIST, BackupScope, BackupStorages
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob, jobs_output
+from pvefleet.facts.replay.older_outputs import current_form
 from pvefleet.facts.section import PollAnswers, Section
 from pvefleet.facts.sources import Answer, ParseCache
 from tests.support.local_sources import run_sources
@@ -294,7 +295,9 @@ def test_periodic_polls_list_a_backup_storage_once_an_hour(node: Path) -> None:
 
 @pytest.mark.parametrize("scope", [BACKUPS, BACKUP_LIST], ids=str)
 def test_a_recording_of_pvesm_list_keeps_its_backups_and_its_unread_storages(scope: BackupScope) -> None:
-    found = scope.parse(PollAnswers({scope.name: Answer(0, PVESM_RECORDING, b"")}, 0, 0)).value
+    found = scope.parse(
+        PollAnswers({scope.name: Answer(0, current_form(scope.name, PVESM_RECORDING), b"")}, 0, 0)
+    ).value
 
     assert found is not None
     by_name = {storage.storage: storage for storage in found.listings}

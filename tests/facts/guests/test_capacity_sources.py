@@ -35,7 +35,8 @@ def test_capacity_source_reports_the_memory_and_cpu_count_of_the_test_host() -> 
 
 
 def test_zfs_arc_above_its_minimum_size_counts_as_free_memory() -> None:
-    text = "memory 64000\navailable 10000\narc-c_min 2000\narc-size 30000\ncpus 8\nflags sse avx2\nbridge vmbr0\n"
+    text = "memory 64000\navailable 10000\narc-c_min 2000\narc-size 30000\ncpus 8\nflags sse avx2\n"
+    text += 'links [{"ifname": "vmbr0"}]\n'
 
     resources = parse_resources(text).value
 

@@ -12,6 +12,7 @@ import pytest
 
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.probes import MARKER_PREFIX
+from pvefleet.facts.replay.older_outputs import current_form
 from pvefleet.facts.sources import Answer, Answers
 from pvefleet.facts.storage import volumes
 from pvefleet.facts.storage.volumes import StorageVolumes
@@ -226,7 +227,9 @@ def test_a_listing_that_was_killed_within_a_row_leaves_only_its_own_storage_unre
 def test_older_recordings_with_padded_names_and_snapshot_rows_are_still_read() -> None:
     text = "storage\ta\tlvmthin\nname\tvm-1-disk-0  \nwhole\nstorage\tb\tdir\ninside\t1/vm-1-disk-0.qcow2\tone\nwhole\n"
 
-    assert volumes.parse_volumes(Answers({"volumes": Answer(0, text.encode(), b"")}, 0.0, 0.0)).value == (
+    output = current_form("volumes", text.encode())
+
+    assert volumes.parse_volumes(Answers({"volumes": Answer(0, output, b"")}, 0.0, 0.0)).value == (
         StorageVolumes("a", "lvmthin", True, ("vm-1-disk-0",), ()),
         StorageVolumes("b", "dir", True, (), (("1/vm-1-disk-0.qcow2", "one"),)),
     )
@@ -260,9 +263,10 @@ def test_volume_list_is_marked_incomplete_if_qemu_img_cannot_open_a_file(node: F
 @pytest.mark.parametrize(
     "text",
     [
-        "name\tx\n",
-        "storage\tx\n",
-        *(f"storage\tx\tdir\n{row}\n" for row in ("what", "rbd\t[{", "rbd\t[1]", "lvs\t\t{}")),
+        "storage\tx\tdir\n",
+        "name\tx\n\n@probe 0 script\n",
+        "storage\tx\n\n@probe 0 script\n",
+        *(f"storage\tx\tdir\n{row}\n\n@probe 0 script\n" for row in ("what", "rbd\t[{", "rbd\t[1]", "lvs\t\t{}")),
     ],
 )
 def test_unexpected_output_of_the_volumes_source_is_reported_as_unparsable(text: str) -> None:

@@ -34,6 +34,7 @@ from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.state.backups import listing_with, vm_config
+from tests.support.in_memory.state.storages import volumes_answer
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
@@ -99,7 +100,9 @@ def test_restore_test_skips_a_used_vmid_and_refuses_it_if_explicitly_requested(
 def test_restore_test_avoids_vmids_with_backups_jobs_or_leftover_volumes() -> None:
     world = with_restore_point()
     world.backup(1000100, None)
-    world["pve02"].overrides["volumes"] = (0, "storage\tnas\tnfs\nname\t1000101/vm-1000101-disk-0.raw\nwhole\n", "")
+    world["pve02"].overrides["volumes"] = volumes_answer(
+        {("nas", "nfs"): "name\t1000101/vm-1000101-disk-0.raw\nwhole\n"}
+    )
     world["pve02"].overrides["backup-jobs"] = (0, "job nightly\nvmid 100,1000102\n", "")
 
     request = restore_test(fleet_of(world), RestoreOptions("100"), 300).request

@@ -34,6 +34,13 @@ def lvs_report(rows: Iterable[dict[str, str]]) -> str:
     return json.dumps({"report": [{"lv": list(rows)}], "log": []})
 
 
+def volumes_answer(listings: dict[tuple[str, str], str]) -> Answer:
+    """Return the answer of the source ``volumes`` for the rows of each storage, by its name and type."""
+    text = "".join(f"storage\t{storage}\t{kind}\n" for storage, kind in listings) + "\n@probe 0 script\n"
+    text += "".join(f"{rows}\n@probe 0 storage-{storage}\n" for (storage, _), rows in listings.items())
+    return 0, text, ""
+
+
 def _volume_rows(kind: str, entries: tuple[str, ...]) -> Iterator[str]:
     """Yield what the source ``volumes`` prints for the content of one storage."""
     if kind in ("lvm", "lvmthin"):
@@ -102,14 +109,14 @@ class Storages:
         return 0, self.storage_cfg, ""
 
     def _volumes(self, node: WorldNode) -> Answer:
-        text = ""
+        listings = {}
         for (storage, kind), names in self.storage_contents.get(node.name, {}).items():
-            text += f"storage\t{storage}\t{kind}\n"
-            text += "".join(f"option\t{option}\n" for option in _rbd_options(self.storage_cfg, storage))
+            text = "".join(f"option\t{option}\n" for option in _rbd_options(self.storage_cfg, storage))
             text += f"free\t{self.group_free_bytes[storage]}\n" if storage in self.group_free_bytes else ""
             if names is not None:
                 text += "".join(f"{row}\n" for row in (*_volume_rows(kind, names), "whole"))
-        return 0, text, ""
+            listings[storage, kind] = text
+        return volumes_answer(listings)
 
     def _volume_names(self, node: WorldNode) -> Answer:
         return self._volumes(node)
