@@ -7,15 +7,18 @@ from __future__ import annotations
 
 import types
 import typing
-from collections.abc import Mapping
-from dataclasses import MISSING, dataclass, fields, is_dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, fields, is_dataclass
 from enum import Enum
-from functools import lru_cache
 from typing import Any, TypeVar
+
+import cattrs
+from cattrs.gen import make_dict_structure_fn, override
 
 from pvefleet.core.stored_names import stored_keys
 
 T = TypeVar("T")
+_ERRORS_SHOWN = 3
 
 
 class BadJournal(ValueError):
@@ -47,87 +50,47 @@ def encode(value: Any) -> Any:
 
 def decode(kind: type[T], data: Any) -> T:
     """Convert JSON *data* to a value of type *kind*. Raise BadJournal if it does not match."""
-    value: T = _decode(kind, data, kind.__name__)
-    return value
+    try:
+        return _CONVERTER.structure(data, kind)
+    except (cattrs.BaseValidationError, ValueError) as error:
+        raise BadJournal("; ".join(cattrs.transform_error(error, kind.__name__, _describe)[:_ERRORS_SHOWN])) from None
 
 
-def _decode(kind: Any, data: Any, where: str) -> Any:
-    if type(data) is kind:
-        return data
-    origin = typing.get_origin(kind)
-    if origin in (typing.Union, types.UnionType):
-        return _decode_union(typing.get_args(kind), data, where)
-    if origin in (tuple, frozenset):
-        return _decode_collection(origin, typing.get_args(kind), data, where)
-    if origin is not None and issubclass(origin, Mapping):
-        _require(isinstance(data, dict), where, "an object", data)
-        _key, item = typing.get_args(kind)
-        return {key: _decode(item, value, f"{where}.{key}") for key, value in data.items()}
-    if is_dataclass(kind):
-        return _decode_dataclass(kind, data, where)
-    if kind is type(None):
-        _require(data is None, where, "null", data)
-        return None
-    if isinstance(kind, type) and issubclass(kind, Enum):
-        try:
-            return kind(data)
-        except ValueError:
-            raise BadJournal(f"{where}: {data!r} is not a valid {kind.__name__}") from None
-    if kind is float and type(data) is int:
-        return float(data)
-    _require(type(data) is kind, where, kind.__name__, data)
+def _describe(error: BaseException, _kind: type | None) -> str:
+    if isinstance(error, cattrs.ForbiddenExtraKeysError):
+        return f"fields from a newer version of pvefleet: {', '.join(sorted(error.extra_fields))}"
+    return f"{error} is missing" if isinstance(error, KeyError) else str(error)
+
+
+def _require(data: Any, kind: type) -> Any:
+    """Return *data* if it is a *kind*. cattrs alone would read "no" as True, 1.9 as 1, and "ab" as ("a", "b")."""
+    if issubclass(kind, Enum) or (kind is float and type(data) is int):
+        return kind(data)
+    if type(data) is not kind:
+        raise ValueError(f"expected {kind.__name__}, got {data!r}")
     return data
 
 
-def _decode_union(kinds: tuple[Any, ...], data: Any, where: str) -> Any:
-    if data is not None and len(others := [kind for kind in kinds if kind is not type(None)]) == 1:
-        return _decode(others[0], data, where)
-    for kind in kinds:
-        try:
-            return _decode(kind, data, where)
-        except BadJournal:
-            continue
-    raise BadJournal(f"{where}: {data!r} does not match any allowed type")
+def _collection(data: Any, kind: Any) -> Any:
+    origin, kinds = typing.get_origin(kind), typing.get_args(kind)
+    if origin is frozenset or kinds[-1] is Ellipsis:
+        return origin(_CONVERTER.structure(_require(data, list), types.GenericAlias(list, kinds[0])))
+    if len(_require(data, list)) != len(kinds):
+        raise ValueError(f"expected {len(kinds)} values, got {data!r}")
+    return tuple(map(_CONVERTER.structure, data, kinds))
 
 
-def _decode_collection(origin: type, kinds: tuple[Any, ...], data: Any, where: str) -> Any:
-    _require(isinstance(data, list), where, "a list", data)
-    if origin is frozenset or (len(kinds) == 2 and kinds[1] is Ellipsis):
-        return origin(_decode(kinds[0], item, f"{where}[{index}]") for index, item in enumerate(data))
-    _require(len(data) == len(kinds), where, f"{len(kinds)} values", data)
-    return tuple(
-        _decode(kind, item, f"{where}[{index}]") for index, (kind, item) in enumerate(zip(kinds, data, strict=True))
+def _record_hook(kind: Any) -> Callable[[Any, Any], Any]:
+    keys: dict[str, Any] = {field.name: override(omit=True) for field in fields(kind)}
+    keys |= {name: override(rename=key) for key, name in stored_keys(kind).items()}
+    structure = make_dict_structure_fn(
+        kind, _CONVERTER, _cattrs_forbid_extra_keys=not issubclass(kind, Excerpt), **keys
     )
+    return lambda data, _: structure(_require(data, dict), kind)
 
 
-def _decode_dataclass(kind: Any, data: Any, where: str) -> Any:
-    _require(isinstance(data, dict), where, "an object", data)
-    hints = _hints(kind)
-    if issubclass(kind, Excerpt):
-        data = {key: value for key, value in data.items() if key in hints}
-    if data.keys() != hints.keys():
-        if unknown := sorted(data.keys() - hints.keys()):
-            raise BadJournal(f"{where} has fields from a newer version of pvefleet: {', '.join(unknown)}")
-        if missing := sorted((hints.keys() - data.keys()) & _required(kind)):
-            raise BadJournal(f"{where} lacks {', '.join(missing)}")
-    names = stored_keys(kind)
-    return kind(**{names[key]: _decode(hints[key], value, f"{where}.{key}") for key, value in data.items()})
-
-
-@lru_cache(maxsize=64)
-def _hints(kind: Any) -> dict[str, Any]:
-    """Return a dataclass's stored keys with their types, looked up once: a journal has thousands of lines."""
-    hints = typing.get_type_hints(kind)
-    return {key: hints[name] for key, name in stored_keys(kind).items()}
-
-
-@lru_cache(maxsize=64)
-def _required(kind: Any) -> frozenset[str]:
-    """Return the stored keys of a dataclass's fields that have no default."""
-    required = {field.name for field in fields(kind) if field.default is MISSING and field.default_factory is MISSING}
-    return frozenset(key for key, name in stored_keys(kind).items() if name in required)
-
-
-def _require(holds: bool, where: str, wanted: str, data: Any) -> None:
-    if not holds:
-        raise BadJournal(f"{where}: expected {wanted}, got {data!r}")
+_CONVERTER = cattrs.Converter()
+for _scalar in (str, int, float, bool):
+    _CONVERTER.register_structure_hook(_scalar, _require)
+_CONVERTER.register_structure_hook_func(lambda kind: typing.get_origin(kind) in (tuple, frozenset), _collection)
+_CONVERTER.register_structure_hook_factory(is_dataclass, _record_hook)

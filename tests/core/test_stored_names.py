@@ -39,7 +39,7 @@ def test_a_journal_is_written_and_read_with_the_stored_keys():
     assert decode(Report, {"guests": []}) == Report(())
 
 
-@pytest.mark.parametrize(("data", "message"), [({"outcome": "recovered"}, "newer.*outcome"), ({}, "lacks fate")])
+@pytest.mark.parametrize(("data", "message"), [({"outcome": "recovered"}, "newer.*outcome"), ({}, "'fate' is missing")])
 def test_a_journal_with_the_python_name_or_without_the_key_is_refused(data, message):
     with pytest.raises(BadJournal, match=message):
         decode(Guest, data)

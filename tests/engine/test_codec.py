@@ -60,14 +60,19 @@ VALID: dict[str, Any] = encode(Outer(("a",), (1, True), None, {}, frozenset({Col
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"names": "a"}, "Outer.names: expected a list"),
-        ({"names": [1]}, r"Outer.names\[0\]: expected str"),
-        ({"pair": [1]}, "Outer.pair: expected 2 values"),
-        ({"pair": [True, True]}, r"Outer.pair\[0\]: expected int, got True"),
-        ({"inner": {"name": "x"}}, "Outer.inner lacks weight"),
-        ({"by_name": []}, "Outer.by_name: expected an object"),
+        ({"names": "a"}, "expected list, got 'a' @ Outer.names"),
+        ({"names": [1]}, r"expected str, got 1 @ Outer.names\[0\]"),
+        ({"pair": [1]}, r"expected 2 values, got \[1\] @ Outer.pair"),
+        ({"pair": [True, True]}, "expected int, got True @ Outer.pair"),
+        ({"pair": [1, "no"]}, "expected bool, got 'no' @ Outer.pair"),
+        ({"since": 1.9}, "expected int, got 1.9 @ Outer.since"),
+        ({"since": None}, "expected int, got None @ Outer.since"),
+        ({"inner": {"name": "x"}}, "'weight' is missing @ Outer.inner"),
+        ({"inner": ["name", "weight"]}, "expected dict, got .* @ Outer.inner"),
+        ({"by_name": []}, "@ Outer.by_name"),
+        ({"by_name": {"a": 1}}, "expected dict, got 1 @ Outer.by_name"),
         ({"colours": ["green"]}, "'green' is not a valid Colour"),
-        ({"more": 1}, "Outer has fields from a newer version of pvefleet: more"),
+        ({"more": 1}, "fields from a newer version of pvefleet: more @ Outer"),
     ],
 )
 def test_journal_decoding_rejects_invalid_data_and_names_the_problem(change: dict[str, Any], message: str) -> None:
@@ -79,7 +84,7 @@ def test_journal_decoding_accepts_a_missing_field_only_if_it_has_a_default() -> 
     older = {name: value for name, value in VALID.items() if name != "since"}
 
     assert decode(Outer, older | {"names": ["b"]}) == Outer(("b",), (1, True), None, {}, frozenset({Colour.RED}))
-    with pytest.raises(BadJournal, match="Outer lacks pair"):
+    with pytest.raises(BadJournal, match="'pair' is missing @ Outer"):
         decode(Outer, {name: value for name, value in older.items() if name != "pair"})
 
 
