@@ -38,6 +38,8 @@ ROOT = Path(__file__).resolve().parents[2]
 RELEASES = ROOT / "tests/fixtures/released"
 RELEASE_DIRECTORIES = sorted(RELEASES.iterdir())
 """The fixture directory of each release."""
+LAST_RELEASE = RELEASES / "ebd42241"
+"""The only directory that also has a snapshot of the interface."""
 REHEARSED_CLUSTER = ClusterFingerprint(authkey="a" * 64)
 
 

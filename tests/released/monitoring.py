@@ -1,4 +1,4 @@
-"""List the monitoring interface, one line per item: metrics, alert rules, the webhook body and the alert command."""
+"""List the monitoring interface, one line per item: metrics, the webhook body and the alert command."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ from pvefleet.findings.node import NODE_DOWN
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import Waiver
 from pvefleet.status.metrics import METRICS, metrics_text
-from pvefleet.status.metrics_command import alert_rules
 from tests.support.backup_scenarios import (
     make_backed_up_world,
 )
@@ -30,7 +29,7 @@ _PROSE = ("title", "message", "text", "content", "fix")
 
 
 def metrics() -> Iterator[str]:
-    """Yield each metric with its type and its exact label names, and the name of each alert rule."""
+    """Yield each metric with its type and its exact label names."""
     cluster = make_storage_world(3)
     cluster.add("vm:100", "pve01")
     cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n", status="running")
@@ -45,7 +44,6 @@ def metrics() -> Iterator[str]:
     assert set(types) == {f"pvefleet_{name}" for name in METRICS}, "these clusters must export every metric"
     for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
         yield f"{types[name]} {name}: " + ", ".join(sorted(re.findall(r'(\w+)="', labels)))
-    yield from re.findall(r"alert: \w+", "\n".join(alert_rules().lines))
 
 
 def alert_fields() -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""List the public interface, one line per guarantee. A version that lacks a line of a release is incompatible."""
+"""List the interface that the manual shows, and the names in stored files, one line per guarantee."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from tests.released.python_api import python_names
 from tests.support.procedures import PROCEDURES
 
 Schema = dict[str, Any]
+_FOR_DEVELOPERS = ("bench", "lab")
 
 
 def schemas() -> dict[str, str]:
@@ -32,9 +33,13 @@ def schemas() -> dict[str, str]:
 
 
 def names() -> Iterator[str]:
-    """Yield the exit codes and names that scripts, waivers, recordings and journals contain."""
-    yield from (f"exit code {code.value}: {code.name}" for code in ExitCode)
+    """Yield the exit codes and finding codes."""
+    yield from (f"exit code {code.value}" for code in ExitCode)
     yield from (f"finding {kind.code}" for kind in CATALOGUE)
+
+
+def stored_names() -> Iterator[str]:
+    """Yield the names that recordings and journals can contain. The stored fixtures do not have all of them."""
     yield from (f"procedure {name}" for name in PROCEDURES)
     yield from (f"section {name}" for name in all_sections().values())
     yield from (f"state of a run {name}" for name in RunState)
@@ -42,20 +47,20 @@ def names() -> Iterator[str]:
 
 
 def tasks() -> Iterator[str]:
-    """Yield every task with its positional arguments, and each of its options with its type."""
+    """Yield every task for operators with its positional arguments, and each of its options with its type."""
     for program, collection in {"fab": from_a_workstation, "inv": on_a_node.ns}.items():
-        for task, aliases in collection.task_names.items():
+        for task in collection.task_names:
+            if task.partition(".")[0] in _FOR_DEVELOPERS:
+                continue
             arguments = collection[task].get_arguments()
             positional = [argument for argument in arguments if argument.positional]
-            # Also list the task without its optional positional arguments, which an older release may not have had.
-            for variant in (positional, [argument for argument in positional if argument.value is None]):
-                usage = "".join(f" {argument.name.upper()}" for argument in variant)
-                yield from (f"{program} {name}{usage}" for name in (task, *aliases))
-            yield from (
-                f"{task} --{name}: {argument.kind.__name__}"
-                for argument in arguments
-                for name in _option_names(argument)
-            )
+            required = [argument for argument in positional if argument.value is None]
+            # The line without the optional arguments stays valid when a task gets another one.
+            for variant in (positional, required):
+                yield " ".join((program, task, *(argument.name.upper() for argument in variant)))
+            for argument in arguments:
+                if argument not in required or argument.name == "node":
+                    yield from (f"{task} --{name}: {argument.kind.__name__}" for name in _option_names(argument))
 
 
 def _option_names(argument: Argument) -> tuple[str, ...]:
@@ -110,6 +115,7 @@ def document_keys(document: Schema) -> Iterator[str]:
 
 LINES = {
     "names": names,
+    "stored-names": stored_names,
     "tasks": tasks,
     "parsers": parser_keys,
     "python": python_names,

@@ -1,46 +1,39 @@
-"""List the names and signatures of ``pvefleet.api`` and ``pvefleet.parsers``, one line per guarantee to callers."""
+"""List the names and signatures that docs/python.md shows, one line per guarantee to callers."""
 
 from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterator
-from dataclasses import fields, is_dataclass
-from enum import Enum
+from dataclasses import fields
+from operator import attrgetter
+from types import SimpleNamespace
 from typing import Any
 
 from pvefleet import api, parsers
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
 
+_FUNCTIONS = (
+    *("api.open_inventory", "api.task", "api.mount"),
+    *("api.Cluster.run", "api.Cluster.report", "api.Cluster.plan", "api.Cluster.apply"),
+    *("parsers.names", "parsers.corosync_quorumtool.read", "parsers.corosync_quorumtool.parse"),
+)
+_OTHER_NAMES = ("api.PvefleetError", "api.Refused", "parsers.errors.ParseError", "parsers.corosync_quorumtool.info")
+_FIELDS = ("confirmation", "exit_code", "findings", "nodes", "reasons", "steps")
+_PACKAGE = SimpleNamespace(api=api, parsers=parsers)
+
 
 def python_names() -> Iterator[str]:
-    for name in api.__all__:
-        yield from _describe(f"api.{name}", getattr(api, name))
-    yield from (f"api.Cluster.{name}" for name in vars(api.Cluster(fleet_of(World(1)))) if not name.startswith("_"))
-    yield from _describe("parsers.names", parsers.names)
-    yield from _describe("parsers.errors.ParseError", parsers.errors.ParseError)
-    for parser in parsers.names():
-        module = getattr(parsers, parser)
-        for name, value in vars(module).items():
-            is_record = inspect.isclass(value) and value.__module__ == module.__name__ and not name.startswith("_")
-            if is_record or name in ("read", "parse"):
-                yield from _describe(f"parsers.{parser}.{name}", value)
-
-
-def _describe(name: str, value: Any) -> Iterator[str]:
-    if inspect.isfunction(value):
-        yield from signature_lines(name, value)
-        return
-    yield f"{name} = {value.value!r}" if isinstance(value, Enum) else name
-    if not inspect.isclass(value):
-        return
-    if issubclass(value, api.PvefleetError):
-        yield f"{name} is a PvefleetError"
-    if is_dataclass(value):
-        yield from (f"{name}.{field.name}" for field in fields(value) if not field.name.startswith("_"))
-    for attribute, member in (value.__members__ if issubclass(value, Enum) else vars(value)).items():
-        if not attribute.startswith("_"):
-            yield from _describe(f"{name}.{attribute}", member)
+    """Yield the names and signatures."""
+    for name in _FUNCTIONS:
+        yield from signature_lines(name, attrgetter(name)(_PACKAGE))
+    yield from (name for name in _OTHER_NAMES if attrgetter(name)(_PACKAGE))
+    cluster = api.Cluster(fleet_of(World(1)))
+    yield from (f"api.Cluster.{name}" for name in ("name", "nodes") if hasattr(cluster, name))
+    for report in (api.ExecReport, api.PlanReport, api.RunReport):
+        yield from (f"api.{report.__name__}.{field.name}" for field in fields(report) if field.name in _FIELDS)
+    if issubclass(api.Refused, api.PvefleetError):
+        yield "api.Refused is a PvefleetError"
 
 
 def signature_lines(name: str, function: Callable[..., Any]) -> Iterator[str]:

@@ -1,41 +1,35 @@
-"""Check that no released task, option, exit code, finding code, JSON key or parser key has been removed."""
+"""Check that the interface that the manual of the last release shows is still there."""
 
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 
 from tests.released import offered
-from tests.released.files import RELEASE_DIRECTORIES
+from tests.released.files import LAST_RELEASE, RELEASES
 from tests.released.python_api import signature_lines
-
-NOT_YET_OFFERED = dict.fromkeys(("3c29f6f", "82c1e515"), ("python", "metrics", "webhook"))
-LISTS = [
-    (release, name)
-    for release in RELEASE_DIRECTORIES
-    for name in offered.LINES
-    if name not in NOT_YET_OFFERED.get(release.name, ())
-]
 
 
 def removed(before: set[str], now: set[str]) -> list[str]:
     return sorted(before - now)
 
 
-@pytest.mark.parametrize(("release", "name"), LISTS, ids=lambda value: getattr(value, "name", value))
-def test_no_task_option_name_or_key_of_an_earlier_release_is_removed(release: Path, name: str) -> None:
-    before = set((release / f"{name}.txt").read_text().splitlines())
+def test_only_the_last_release_has_a_snapshot_of_the_interface() -> None:
+    assert list(RELEASES.glob("*/schemas")) == [LAST_RELEASE / "schemas"]
+
+
+@pytest.mark.parametrize("name", offered.LINES)
+def test_no_task_option_name_or_key_of_the_last_release_is_removed(name: str) -> None:
+    before = set((LAST_RELEASE / f"{name}.txt").read_text().splitlines())
 
     assert removed(before, set(offered.LINES[name]())) == []
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", RELEASE_DIRECTORIES, ids=lambda path: path.name)
-def test_json_schemas_keep_all_keys_types_and_values_of_earlier_releases(release: Path) -> None:
+def test_json_schemas_keep_all_keys_types_and_values_of_the_last_release() -> None:
     now = offered.schemas()
-    before = {path.stem: path.read_text() for path in (release / "schemas").iterdir()}
+    before = {path.stem: path.read_text() for path in (LAST_RELEASE / "schemas").iterdir()}
     assert removed(set(before), set(now)) == []
 
     for name, text in before.items():

@@ -29,12 +29,12 @@ from tests.released.journals import (
     plan_and_run,
     run_until_killed,
 )
-from tests.released.offered import PROCEDURES
 from tests.released.write import LOCAL
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.certificates import fingerprint
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.node_files import populate_node_root
+from tests.support.procedures import PROCEDURES
 
 INTERRUPTED_RUN_FILES = sorted(
     (path for release in RELEASE_DIRECTORIES for path in (release / "runs").iterdir()), key=lambda path: path.name

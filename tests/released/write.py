@@ -3,6 +3,7 @@
 ``python -m tests.released.write NAME`` writes tests/fixtures/released/NAME with the current code, so run it in a
 checkout of the release itself. It does not generate the files that operators write by hand. First copy the ``.toml``
 files of the previous release into the new directory, and add any new settings. Never regenerate existing fixtures.
+docs/stored-formats.md has all steps.
 """
 
 from __future__ import annotations

@@ -42,10 +42,8 @@ def write(release: Path, checkout: Path) -> None:
         # This comes first, so that the recordings contain a backup and a restore test.
         run_restore_test(writer)
         _record_reports(writer, [line.split()[0] for line in tasks if " --record:" in line])
-        if "fab runbook.run NAME" in tasks:
-            _pause_runbook(release, checkout, writer.env)
-        if "fab node.install" in tasks:
-            _copy_black_box(release, checkout, writer.env, writer.lab)
+        _pause_runbook(release, checkout, writer.env)
+        _copy_black_box(release, checkout, writer.env, writer.lab)
         for scenario in SCENARIOS:
             scenario(writer)
     with _new_lab(release, checkout) as writer:
