@@ -1,4 +1,4 @@
-"""A Redfish client (JSON over HTTPS) that uses only the standard library.
+"""A Redfish client (JSON over HTTPS).
 
 Nothing, in particular no password, is sent before the certificate has been verified. Each request uses its own
 connection and has one overall timeout, however slowly the BMC sends its response.
@@ -6,17 +6,11 @@ connection and has one overall timeout, however slowly the BMC sends its respons
 
 from __future__ import annotations
 
-import base64
-import hashlib
-import http.client
 import json
 import re
-import socket
-import ssl
-import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 from urllib.parse import urljoin, urlsplit
 
@@ -25,6 +19,7 @@ from pvefleet.core.bmc import SLOW_BMC_HINT, BmcError, BmcEvent, BmcLog, BmcMach
 from pvefleet.core.errors import OutcomeUnknown
 from pvefleet.core.inventory import BmcEntry
 from pvefleet.core.program import PROGRAM
+from pvefleet.fleet import http_request
 from pvefleet.fleet.debug_log import call_logged
 from pvefleet.fleet.local_failure import raise_if_local
 
@@ -91,16 +86,16 @@ class RedfishBmc:
         system = self._system()
         managers = _links(_table(system, "Links"), "ManagedBy")[:1] or self._only_manager()
         services: dict[str, str] = {}
-        for owner in (*(self._request_json("GET", path) for path in managers), system):
+        for owner in (*(self._request_json(path) for path in managers), system):
             if path := _link(owner, "LogServices"):
-                paths = _links(self._request_json("GET", path), "Members")
+                paths = _links(self._request_json(path), "Members")
                 services |= {path.rstrip("/").rpartition("/")[2].lower(): path for path in paths}
         log = None
         for service in (services[name] for name in _EVENT_LOGS if name in services):
             # Lenovo and Cray list a SEL service that they do not use.
-            if entries := _link(self._request_json("GET", service), "Entries"):
+            if entries := _link(self._request_json(service), "Entries"):
                 events, is_complete = self._read_entries(entries)
-                clocks = (_time(self._request_json("GET", path), "DateTime") for path in (*managers, service))
+                clocks = (_time(self._request_json(path), "DateTime") for path in (*managers, service))
                 log = BmcLog(events, next(filter(None, clocks), None), is_complete)
                 if events:
                     break
@@ -108,9 +103,9 @@ class RedfishBmc:
 
     def _only_manager(self) -> list[str]:
         """Return the path of the only manager that has logs, for a system that does not name its manager."""
-        collection = _link(self._request_json("GET", "/redfish/v1/"), "Managers")
-        paths = _links(self._request_json("GET", collection), "Members") if collection else []
-        managers = [path for path in paths if _link(self._request_json("GET", path), "LogServices")]
+        collection = _link(self._request_json("/redfish/v1/"), "Managers")
+        paths = _links(self._request_json(collection), "Members") if collection else []
+        managers = [path for path in paths if _link(self._request_json(path), "LogServices")]
         return managers if len(managers) == 1 else []
 
     def _read_entries(self, path: str) -> tuple[tuple[BmcEvent, ...], bool]:
@@ -118,7 +113,7 @@ class RedfishBmc:
         events: list[BmcEvent] = []
         deadline = self._clock() + _LOG_TIMEOUTS * self._seconds
         for _ in range(_MAX_LOG_PAGES):
-            page = self._request_json("GET", path)
+            page = self._request_json(path)
             events += filter(None, map(_event, _tables(page, "Members")))
             path = _text(page, "Members@odata.nextLink")
             if not path.startswith("/"):
@@ -139,18 +134,18 @@ class RedfishBmc:
         )
         if not reset_type:
             raise self._error(f"{problem}; supported reset types: {', '.join(map(str, allowed or ()))}")
-        self._request_json("POST", target, {"ResetType": reset_type})
+        self._request_json(target, {"ResetType": reset_type})
 
     def _system(self) -> Mapping[str, Any]:
         if not self._path:
-            systems = _text(_table(self._request_json("GET", "/redfish/v1/"), "Systems"), _ID)
+            systems = _text(_table(self._request_json("/redfish/v1/"), "Systems"), _ID)
             if not systems.startswith("/"):
                 raise self._error("does not list any Redfish systems")
-            members = self._request_json("GET", systems).get("Members")
+            members = self._request_json(systems).get("Members")
             self._path = self._select_system(
                 [_text(member, _ID) for member in members or () if isinstance(member, dict)]
             )
-        return self._request_json("GET", self._path)
+        return self._request_json(self._path)
 
     def _select_system(self, paths: Sequence[str]) -> str:
         """Return the path of the system that hosts.toml names, or of the only system."""
@@ -167,85 +162,81 @@ class RedfishBmc:
             problem = f"manages {len(by_id)} systems ({known}), but exactly one was expected"
         raise self._error(problem, hint)
 
-    def _request_json(self, method: str, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
-        """Send a request and follow redirects. Return the response's JSON object, which is empty without a body."""
+    def _request_json(self, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
+        """GET *path*, or POST *body* to it. Return the response's JSON object, which is empty without a body.
+
+        Redirects are followed here, because urllib3 would repeat a POST after a 301 or 302, and send a GET after a 303.
+        """
+        method = "GET" if body is None else "POST"
         for _ in range(1 + _MAX_REDIRECTS):
-            status, content, location = self._request(method, path, body)
-            if not location or status not in _REDIRECTS[method]:
-                return self._parse_response(status, content, path)
-            path = self._redirect_path(path, location)
-        raise self._error(f"sent too many HTTP redirects, the last one to {path}")
+            # The query of a redirect may contain a session token.
+            shown_path = path.partition("?")[0]
+            response = call_logged(
+                self.node,
+                f"{self.where} {method} {shown_path}",
+                partial(self._send, path, body),
+                lambda response: f"HTTP {response.status}",
+            )
+            if not response.location or response.status not in _REDIRECTS[method]:
+                return self._parse_response(response.status, response.body, shown_path)
+            path = self._redirect_path(path, response.location)
+        raise self._error(f"sent too many HTTP redirects, the last one from {shown_path}")
 
     def _redirect_path(self, path: str, location: str) -> str:
         """Return the path that a redirect points to. Raise BmcError if it leads away from this BMC."""
         endpoint = self._entry.endpoint
-        host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
         try:
-            url = urlsplit(urljoin(f"https://{host}:{endpoint.port}{path}", location))
+            url = urlsplit(urljoin(f"https://{endpoint}{path}", location))
             origin = (url.scheme, url.hostname, url.port or _HTTPS)
         except ValueError:
             origin = ("", None, 0)
         if origin != ("https", endpoint.host.lower(), endpoint.port) or url.username is not None:
             hint = "if that is the correct address of the BMC, set it in hosts.toml"
-            raise self._error(f"redirects to another address, which was not followed: {location[:200]}", hint)
+            address = location.partition("?")[0][:200]
+            raise self._error(f"redirects to another address, which was not followed: {address}", hint)
         return f"{url.path}?{url.query}" if url.query else url.path or "/"
 
-    def _request(self, method: str, path: str, body: Mapping[str, str] | None) -> tuple[int, bytes, str]:
-        """Send one request. Return the status, the body and the ``Location`` header."""
+    def _send(self, path: str, body: Mapping[str, str] | None) -> http_request.Response:
+        entry = self._entry
         if not self._login:
-            pair = f"{self._entry.user}:{self._password()}".encode()
-            self._login = f"Basic {base64.b64encode(pair).decode('ascii')}"
-        # The query of a redirect may contain a session token.
-        action = f"{self.where} {method} {path.partition('?')[0]}"
-        return call_logged(self.node, action, lambda: self._send(method, path, body), lambda reply: f"HTTP {reply[0]}")
-
-    def _send(self, method: str, path: str, body: Mapping[str, str] | None) -> tuple[int, bytes, str]:
+            self._login = http_request.basic_authorization(entry.user, self._password())
         try:
-            connection = _PinnedConnection(self._entry, self._seconds)
+            tls = http_request.tls_context(ca_file=entry.cafile)
         except OSError as error:
-            raise self._error(
-                f"cannot be verified: cannot load CA file {self._entry.cafile}: {_describe_error(error)}"
-            ) from error
-        headers = {"Accept": "application/json", "Authorization": self._login, "Connection": "close"}
-        if body is not None:
-            headers["Content-Type"] = "application/json"
-        with self._with_timeout(connection):
-            try:
-                connection.connect()
-            except ssl.SSLCertVerificationError as error:
-                hint = "verify the certificate on the BMC's console, then set fingerprint or cafile in hosts.toml"
-                raise self._error(
-                    f"failed TLS certificate verification: {_verification_failure(error)}", hint
-                ) from error
-            except (OSError, http.client.HTTPException) as error:
-                raise_if_local(error)
-                if isinstance(error, ssl.SSLError) and not connection.has_timed_out(error):
-                    hint = "if the BMC is old, set legacy_ciphers = true in its bmc table in hosts.toml"
-                    if self._entry.legacy_ciphers:
-                        hint = 'update the firmware of the BMC, or set type = "ipmitool" in hosts.toml'
-                    raise self._error(f"failed the TLS handshake: {_describe_error(error)}", hint) from error
-                raise self._no_response(connection, error) from error
-            try:
-                connection.request(method, path, body=None if body is None else json.dumps(body), headers=headers)
-                response = connection.getresponse()
-                content = response.read(_MAX_RESPONSE_MB * 10**6 + 1)
-                if connection.is_aborted:
-                    raise TimeoutError
-                return response.status, content, response.getheader("Location", "")
-            except (OSError, http.client.HTTPException) as error:
-                if method != "GET":
-                    message = (
-                        f"the BMC of {self.node} did not confirm the power command "
-                        f"({connection.describe_error(error)}); "
-                        "it may or may not have taken effect"
-                    )
-                    check = pvefleet_step("check the power state", f"{PROGRAM} node.power {self.node} status")
-                    raise OutcomeUnknown(self.node, message, hint=check) from error
-                raise self._no_response(connection, error) from error
+            raise self._error(f"cannot be verified: cannot load CA file {entry.cafile}: {error.strerror}") from error
+        if entry.legacy_ciphers:
+            tls.set_ciphers(_LEGACY_CIPHERS)
+        try:
+            return http_request.request(
+                http_request.Server(entry.endpoint, tls, entry.fingerprint),
+                path,
+                body,
+                headers={"Accept": "application/json", "Authorization": self._login, "Connection": "close"},
+                timeout=self._seconds,
+                max_bytes=_MAX_RESPONSE_MB * 10**6 + 1,
+            )
+        except http_request.HttpError as error:
+            if error.was_sent and body is not None:
+                message = (
+                    f"the BMC of {self.node} did not confirm the power command ({error.reason}); "
+                    "it may or may not have taken effect"
+                )
+                check = pvefleet_step("check the power state", f"{PROGRAM} node.power {self.node} status")
+                raise OutcomeUnknown(self.node, message, hint=check) from error
+            raise_if_local(error)
+            raise self._request_error(error) from error
 
-    def _no_response(self, connection: _PinnedConnection, error: Exception) -> BmcError:
-        hint = SLOW_BMC_HINT if connection.has_timed_out(error) else ""
-        message = f"the BMC of {self.node} ({self.where}) did not respond: {connection.describe_error(error)}"
+    def _request_error(self, error: http_request.HttpError) -> BmcError:
+        if isinstance(error, http_request.UntrustedCertificate):
+            hint = "verify the certificate on the BMC's console, then set fingerprint or cafile in hosts.toml"
+            return self._error(f"failed TLS certificate verification: {error.reason}", hint)
+        if isinstance(error, http_request.TlsFailure) and not error.was_sent:
+            hint = "if the BMC is old, set legacy_ciphers = true in its bmc table in hosts.toml"
+            if self._entry.legacy_ciphers:
+                hint = 'update the firmware of the BMC, or set type = "ipmitool" in hosts.toml'
+            return self._error(f"failed the TLS handshake: {error.reason}", hint)
+        hint = SLOW_BMC_HINT if isinstance(error, http_request.HttpTimeout) else ""
+        message = f"the BMC of {self.node} ({self.where}) did not respond: {error.reason}"
         return BmcUnreachable(self.node, message, hint=hint)
 
     def _parse_response(self, status: int, content: bytes, path: str) -> Mapping[str, Any]:
@@ -267,61 +258,6 @@ class RedfishBmc:
 
     def _error(self, problem: str, hint: Hint = ()) -> BmcError:
         return BmcError(self.node, f"the BMC of {self.node} ({self.where}) {problem}", hint=hint)
-
-    @contextmanager
-    def _with_timeout(self, connection: _PinnedConnection) -> Iterator[None]:
-        """Close *connection* at the timeout, even if it is blocked, and in any case when the context exits."""
-        alarm = threading.Timer(self._seconds, connection.abort)
-        alarm.daemon = True
-        alarm.start()
-        try:
-            yield
-        finally:
-            alarm.cancel()
-            connection.close()
-
-
-class _PinnedConnection(http.client.HTTPSConnection):
-    """A connection that closes without sending anything if the certificate differs from the pinned certificate."""
-
-    def __init__(self, entry: BmcEntry, seconds: float) -> None:
-        context = ssl.create_default_context(cafile=None if entry.cafile is None else str(entry.cafile))
-        # Python 3.13 enables this flag, which rejects many private CAs that curl accepts.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        if entry.fingerprint:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-        if entry.legacy_ciphers:
-            context.set_ciphers(_LEGACY_CIPHERS)
-        super().__init__(entry.endpoint.host, entry.endpoint.port, timeout=seconds, context=context)
-        self._fingerprint = entry.fingerprint
-        self._socket: socket.socket | None = None
-        self.is_aborted = False
-
-    def connect(self) -> None:
-        super().connect()
-        # http.client forgets its socket before the body of the last response is read.
-        self._socket = self.sock
-        if not self._fingerprint:
-            return
-        fingerprint = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
-        if fingerprint != self._fingerprint:
-            self.close()
-            raise ssl.SSLCertVerificationError(f"unexpected fingerprint SHA256:{fingerprint}")
-
-    def abort(self) -> None:
-        """Shut down the socket, which wakes any thread that reads from it or writes to it."""
-        self.is_aborted = True
-        with suppress(OSError, AttributeError):
-            (self._socket or self.sock).shutdown(socket.SHUT_RDWR)
-
-    def has_timed_out(self, error: Exception) -> bool:
-        """Check whether *error*, which occurred on this connection, is due to the timeout."""
-        return self.is_aborted or isinstance(error, TimeoutError)
-
-    def describe_error(self, error: Exception) -> str:
-        """Return a short description of *error*, which occurred on this connection."""
-        return "timed out" if self.has_timed_out(error) else _describe_error(error)
 
 
 def _event(entry: Mapping[str, Any]) -> BmcEvent | None:
@@ -358,15 +294,6 @@ def _quoted_reason(content: bytes) -> str:
     details = (_text(info, "Message") or _text(info, "MessageId") for info in _tables(error, "@Message.ExtendedInfo"))
     reason = " ".join(filter(None, details)) or _text(error, "message")
     return f": {reason[:300]}" if reason else ""
-
-
-def _verification_failure(error: ssl.SSLCertVerificationError) -> str:
-    # OpenSSL's errors have verify_message. The error for a wrong fingerprint has its text as the last argument.
-    return str(getattr(error, "verify_message", "") or error.args[-1])
-
-
-def _describe_error(error: Exception) -> str:
-    return str(getattr(error, "strerror", "") or error) or type(error).__name__
 
 
 def _table(document: Mapping[str, Any], key: str) -> Mapping[str, Any]:

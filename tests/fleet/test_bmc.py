@@ -85,8 +85,8 @@ class TestRedfish:
         extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
         plain.write_bytes(subprocess.check_output([*request.split(), "/CN=BMC", "-CA", str(ca), *extensions]))
 
-        def create_strict(*, cafile: str | None = None) -> ssl.SSLContext:
-            context = create(cafile=cafile)
+        def create_strict(*, cafile: Path | None = None, cadata: str | None = None) -> ssl.SSLContext:
+            context = create(cafile=cafile, cadata=cadata)
             context.verify_flags |= ssl.VERIFY_X509_STRICT
             return context
 
@@ -284,7 +284,8 @@ class TestUnusualRedfishResponses:
         self, scripted: Callable[..., ScriptedBmc]
     ) -> None:
         with pytest.raises(OutcomeUnknown, match=r"did not confirm the power command"):
-            scripted(http_response(SYSTEM), b"").bmc.off()
+            (server := scripted(http_response(SYSTEM), b"", http_response({}))).bmc.off()
+        assert sum(request.startswith("POST") for request in server.asked) == 1
 
     def test_redfish_power_off_that_the_bmc_rejects_is_a_bmc_error(self, scripted: Callable[..., ScriptedBmc]) -> None:
         with pytest.raises(BmcError, match="HTTP 409"):
@@ -354,6 +355,14 @@ class TestUnusualRedfishResponses:
             with pytest.raises(BmcError, match="which was not followed"):
                 scripted(http_response({}, "308 Moved", location=location), first=()).bmc.status()
         assert other.asked == []
+
+    @pytest.mark.parametrize("location", ["/login?token=hunter2", "http://127.0.0.1/login?token=hunter2"])
+    def test_redfish_error_omits_the_query_of_a_redirect(
+        self, scripted: Callable[..., ScriptedBmc], location: str
+    ) -> None:
+        server = scripted(http_response({}, "302 Found", location=location), http_response({}, "404 No"), first=())
+        with pytest.raises(BmcError, match=r"/login$"):
+            server.bmc.status()
 
     def test_redfish_redirect_loop_ends_with_a_bmc_error(self, scripted: Callable[..., ScriptedBmc]) -> None:
         with pytest.raises(BmcError, match="sent too many HTTP redirects"):

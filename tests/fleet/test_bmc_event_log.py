@@ -41,8 +41,8 @@ class PagedBmc(RedfishBmc):
             "/page/2": {"Members": [lost, {"Created": "0000-00-00T00:00:00Z", "Message": "no time"}]},
         }
 
-    def _request_json(self, method: str, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
-        assert method == "GET"
+    def _request_json(self, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
+        assert body is None
         return dict(self.documents[path])
 
 

@@ -45,9 +45,9 @@ class RecordingBmc(RedfishBmc):
     reset: Any = None
     asked = ""
 
-    def _request_json(self, method: str, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
-        if method == "POST":
-            self.asked = f"{path} {(body or {})['ResetType']}"
+    def _request_json(self, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
+        if body:
+            self.asked = f"{path} {body['ResetType']}"
         members = [{"@odata.id": "/redfish/v1/Systems/1"}]
         systems = {"@odata.id": "/redfish/v1/Systems"}
         return {"Systems": systems, "Members": members, "Actions": {"#ComputerSystem.Reset": self.reset}}

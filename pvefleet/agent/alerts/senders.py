@@ -5,13 +5,10 @@ An error text never quotes a URL, a host name, a header or a response, because a
 
 from __future__ import annotations
 
-import base64
 import http.client
 import json
 import os
 import signal
-import socket
-import ssl
 import subprocess
 import threading
 from collections.abc import Mapping, Sequence
@@ -21,11 +18,9 @@ from typing import Any
 from urllib.parse import quote, unquote, urlsplit
 
 from pvefleet.agent.alerts.settings import Hook, HttpTarget
-from pvefleet.core.release import VERSION
+from pvefleet.core.inventory import Endpoint
 
 _INVALID_MESSAGE = (400, 413, 422)
-_NAME_MISMATCH = (62, 64)
-"""OpenSSL's verification errors whose text contains the host name or address."""
 _HOOK_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -50,69 +45,26 @@ class Attempt:
 
 def send_http(target: HttpTarget, document: Mapping[str, Any] | None) -> Attempt:
     """POST *document* as JSON, or send a GET if it is None. Only a 2xx status is a success."""
-    request = _Request(target, document)
-    # A socket timeout covers neither name resolution nor a receiver that sends its response byte by byte.
-    thread = threading.Thread(target=request.run, name="alert-request", daemon=True)
-    thread.start()
-    thread.join(target.timeout)
-    attempt = request.attempt
-    request.cancel()
-    return attempt
+    from pvefleet.fleet.http_request import HttpError, Server, basic_authorization, request, tls_context
 
-
-class _Request:
-    """One HTTP request, which another thread can cancel. http.client follows no redirect and uses no proxy."""
-
-    def __init__(self, target: HttpTarget, document: Mapping[str, Any] | None) -> None:
-        self._target, self._document = target, document
-        self._connection: http.client.HTTPConnection | None = None
-        self._cancelled = False
-        self.attempt = Attempt(f"no response within {target.timeout:g} s")
-
-    def run(self) -> None:
-        try:
-            self.attempt = _status_attempt(self._exchange())
-        except TimeoutError:
-            pass
-        except (OSError, ValueError, http.client.HTTPException) as error:
-            self.attempt = Attempt(_describe(error))
-        finally:
-            if self._connection:
-                self._connection.close()
-
-    def cancel(self) -> None:
-        self._cancelled = True
-        if self._connection and (connected := self._connection.sock):
-            with suppress(OSError):
-                socket.socket.shutdown(connected, socket.SHUT_RDWR)
-
-    def _exchange(self) -> int:
-        target, url = self._target, urlsplit(self._target.url)
-        host = url.hostname or ""
+    try:
+        url = urlsplit(target.url)
         if url.scheme == "https":
-            context = ssl.create_default_context(cadata=target.ca_pem or None)
-            # Python 3.13 enables this flag, which rejects many private CAs that curl accepts.
-            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-            self._connection = http.client.HTTPSConnection(
-                host, url.port or 443, timeout=target.timeout, context=context
-            )
+            server = Server(Endpoint(url.hostname or "", url.port or 443), tls_context(ca_pem=target.ca_pem))
         else:
-            self._connection = http.client.HTTPConnection(host, url.port or 80, timeout=target.timeout)
-        headers = {"User-Agent": f"pvefleet/{VERSION}"}
-        if self._document is not None:
-            headers["Content-Type"] = "application/json"
-        if url.username is not None:
-            login = f"{unquote(url.username)}:{unquote(url.password or '')}"
-            headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
-        headers |= {name.title(): value for name, value in target.headers}
-        path = quote((url.path or "/") + (f"?{url.query}" if url.query else ""), safe="%/?:@!$&'()*+,;=[]")
-        self._connection.connect()
-        if self._cancelled:
-            raise TimeoutError
-        body = None if self._document is None else json.dumps(self._document).encode()
-        self._connection.request("GET" if body is None else "POST", path, body, headers)
-        with self._connection.getresponse() as response:
-            return response.status
+            server = Server(Endpoint(url.hostname or "", url.port or 80), None)
+    except (OSError, ValueError):
+        return Attempt("the URL or the CA certificate is invalid")
+    headers = {}
+    if url.username is not None:
+        headers["Authorization"] = basic_authorization(unquote(url.username), unquote(url.password or ""))
+    headers |= {name.title(): value for name, value in target.headers}
+    path = quote((url.path or "/") + (f"?{url.query}" if url.query else ""), safe="%/?:@!$&'()*+,;=[]")
+    try:
+        response = request(server, path, document, headers=headers, timeout=target.timeout, max_bytes=0)
+    except HttpError as error:
+        return Attempt(str(error))
+    return _status_attempt(response.status)
 
 
 def _status_attempt(status: int) -> Attempt:
@@ -124,24 +76,6 @@ def _status_attempt(status: int) -> Attempt:
     if 300 <= status < 400:
         return Attempt(f"{text}: redirects are not followed; configure the final URL")
     return Attempt(text, rejected=status in _INVALID_MESSAGE)
-
-
-def _describe(error: Exception) -> str:
-    if isinstance(error, ssl.SSLCertVerificationError):
-        if error.verify_code in _NAME_MISMATCH:
-            return "TLS certificate is not valid for the host name in the URL"
-        return f"TLS certificate verification failed: {error.verify_message}"
-    if isinstance(error, ssl.SSLError):
-        return f"TLS handshake failed: {getattr(error, 'reason', None) or 'connection closed'}"
-    if isinstance(error, socket.gaierror):
-        return f"cannot resolve the host name: {error.strerror}"
-    if isinstance(error, http.client.RemoteDisconnected):
-        return "the receiver closed the connection without a response"
-    if isinstance(error, OSError):
-        return f"connection failed: {os.strerror(error.errno) if error.errno else type(error).__name__}"
-    if isinstance(error, ValueError | http.client.InvalidURL):
-        return "the URL or a header is invalid"
-    return "the response is not valid HTTP"
 
 
 def run_hook(hook: Hook, document: Mapping[str, Any]) -> Attempt:
