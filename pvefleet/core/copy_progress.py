@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass
 
 from pvefleet.core.formatting import size, span
+from pvefleet.core.typed_time import parse_age
 
 _SIZE = r"(\d+(?:\.\d+)? ?[KMGTP]?)(?:i?B)?"
 _RESTORE = re.compile(r"progress (\d+)% \(read (\d+) bytes, (?:zeroes = .*, )?duration (\d+) sec\)")
@@ -14,7 +15,6 @@ _MEMORY = re.compile(rf"transferred {_SIZE} of {_SIZE} VM-state, {_SIZE}/s")
 _DD = re.compile(r"(\d+) bytes .*copied, (\d+(?:\.\d+)?) s")
 _ZFS_SEND = re.compile(rf"\d\d:\d\d:\d\d +{_SIZE} +\S+/(\S+)@\S+$")
 _ZFS_ESTIMATE = re.compile(rf"estimated size is {_SIZE}")
-_SECONDS = {"w": 604800, "d": 86400, "h": 3600, "m": 60, "s": 1}
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ def read_progress(line: str, estimate: str = "") -> CopyProgress | None:
     if match := _RESTORE.fullmatch(line):
         return CopyProgress(int(match[2]), average_rate(int(match[2]), int(match[3])), int(match[1]))
     if match := _MIRROR.search(line):
-        seconds = sum(int(number) * _SECONDS[unit] for number, unit in re.findall(r"(\d+)([wdhms])", match[5]))
+        seconds = parse_age(match[5]) or 0
         return CopyProgress(_bytes(match[2]), average_rate(_bytes(match[2]), seconds), float(match[4]), match[1])
     if match := _MEMORY.search(line):
         copied, total, rate = map(_bytes, match.groups())

@@ -1,10 +1,15 @@
-"""Read a time that an operator has typed. This accepts every form that pvefleet prints, and refuses ambiguous ones."""
+"""Read a time or an age that an operator has typed. Every form that pvefleet prints is accepted.
+
+These values decide what is deleted and what counts as lost. The libraries guess at ambiguous text, so the patterns here
+limit what they are given.
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 
 from pvefleet.core.errors import UsageError
 
@@ -12,16 +17,13 @@ _LAYOUT = "%Y-%m-%d %H:%M:%S %Z"
 _UTC_NAMES = ("Z", "UTC", "GMT")
 _DAY = r"(?P<day>[0-9]{4}-[0-9]{2}-[0-9]{2})"
 _SECOND = r"(?P<second>[0-9]{2})(?:[.,][0-9]+)?"
-_ZONE = r" ?(?P<zone>[A-Za-z]{1,6}|[+-][0-9]{2}(?::?[0-5][0-9])?)"
-# An offset must follow the minutes. Otherwise 03-10 would be 03:00 in the zone UTC-10.
-_FORMS = tuple(
-    re.compile(form)
-    for form in (
-        rf"(?:{_DAY}[ Tt_])?(?P<hour>[0-9]{{1,2}}):(?P<minute>[0-9]{{2}})(?::{_SECOND})?(?:{_ZONE})?",
-        rf"{_DAY}[ Tt_](?P<hour>[0-9]{{2}})(?P<minute>[0-9]{{2}})(?:{_SECOND})?(?:{_ZONE})?",
-        rf"{_DAY}(?:[ Tt_](?P<hour>[0-9]{{2}})(?P<zone>Z)?)?",
-    )
+_ZONE = r" ?(?:(?P<zone>[A-Z]{1,6})|(?P<offset>[+-][0-9]{2}(?::?[0-5][0-9])?))"
+_FORMS = (
+    rf"(?:{_DAY}[ T_])?(?P<clock>(?P<minute>[0-9]{{1,2}}:[0-9]{{2}})(?::{_SECOND})?)(?:{_ZONE})?",
+    rf"{_DAY}[ T_](?P<clock>(?P<minute>[0-9]{{4}})(?:{_SECOND})?)(?:{_ZONE})?",
+    rf"{_DAY}(?:[ T_](?P<clock>[0-9]{{2}})(?P<zone>Z)?)?",
 )
+"""Without these, ``fromisoformat`` reads 03-10 as 03:00 in the zone UTC-10, and 06.30 as 0.3 seconds after 06:00."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,14 +43,29 @@ class TypedTime:
     reading: str
 
 
+def parse_age(text: str, units: Sequence[str] = ("s", "sec", "m", "min", "h", "d", "w")) -> float | None:
+    """Return the seconds of an age such as ``15m`` or ``1d 12h``; None unless it is whole numbers with these *units*.
+
+    pytimeparse2 alone reads ``1..5w`` as 0, ``7`` as seconds, ``1M`` as a minute, and ``1:30`` as 90 seconds.
+    """
+    if not re.fullmatch(rf"(?:[0-9]{{1,9}} ?(?:{'|'.join(units)}) ?)+", text.strip()):
+        return None
+    import pytimeparse2
+
+    seconds = pytimeparse2.parse(text)
+    return float(seconds) if isinstance(seconds, int) else None
+
+
 def parse_time(option: str, text: str, *, now: float, default_zone: tzinfo | None, latest: bool = True) -> TypedTime:
     """Return the value of *option*, such as ``--before``. Raise UsageError if *text* is invalid or ambiguous.
+
+    ``dateutil.parser`` is not used: it reads ``14`` as a day, ``1h`` as 01:00, and an unknown zone as the local zone.
 
     Args:
         default_zone: the zone of a time without one; None for the local time zone.
         latest: a time of day without a date is its latest occurrence up to *now*. Otherwise it is today's.
     """
-    match = next(filter(None, (form.fullmatch(text.strip()) for form in _FORMS)), None)
+    match = next(filter(None, (re.fullmatch(form, text.strip().upper()) for form in _FORMS)), None)
     parts = {key: value for key, value in match.groupdict().items() if value} if match else {}
     try:
         moments = _moments(parts, now, default_zone, latest=latest) if parts else []
@@ -72,15 +89,21 @@ def describe_reading(option: str, text: str, moment: datetime, *, local_first: b
 
 
 def _moments(parts: dict[str, str], now: float, default_zone: tzinfo | None, *, latest: bool) -> list[datetime]:
-    """Return every moment that the parts can mean. A local time occurs twice, or never, when the clocks change."""
-    name = parts.get("zone", "").upper()
-    zone = UTC if name in _UTC_NAMES else _offset(name) if name[:1] in ("+", "-") else None if name else default_zone
-    hour, minute, second = (int(parts.get(key, 0)) for key in ("hour", "minute", "second"))
+    """Return every moment that the parts can mean.
+
+    A local time occurs twice, or never, when the clocks change. ``datetime`` would choose a moment in both cases.
+    """
+    name = parts.get("zone", "")
+    hour, colon, rest = parts.get("clock", "0").partition(":")
+    clock = time.fromisoformat(hour.zfill(2) + colon + rest + parts.get("offset", ""))
+    zone = clock.tzinfo or default_zone
+    if name:
+        zone = UTC if name in _UTC_NAMES else None
 
     def on(day: date) -> list[datetime]:
-        wall = datetime.combine(day, time(hour, minute, second))
+        wall = datetime.combine(day, clock.replace(microsecond=0), tzinfo=zone)
         if zone is not None:
-            return [wall.replace(tzinfo=zone)]
+            return [wall]
         readings = (datetime.fromtimestamp(wall.replace(fold=fold).timestamp(), UTC).astimezone() for fold in (0, 1))
         existing = dict.fromkeys(moment for moment in readings if moment.replace(tzinfo=None) == wall)
         return [moment for moment in existing if name in ("", (moment.tzname() or "").upper())]
@@ -90,9 +113,3 @@ def _moments(parts: dict[str, str], now: float, default_zone: tzinfo | None, *, 
     today = datetime.fromtimestamp(now, zone).date()
     past = [moment for moment in on(today) if moment.timestamp() <= now or not latest]
     return past or on(today - timedelta(days=1))
-
-
-def _offset(text: str) -> timezone:
-    digits = text[1:].replace(":", "")
-    offset = timedelta(hours=int(digits[:2]), minutes=int(digits[2:] or 0))
-    return timezone(-offset if text[0] == "-" else offset)

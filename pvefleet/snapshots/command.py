@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from pvefleet.app.polling import start_poll
 from pvefleet.core.errors import UsageError
+from pvefleet.core.typed_time import parse_age
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.selector import parse
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 
 _MAX_WAIT = 7 * 86400
 _WAIT = "600"
-_AGE = re.compile(r"([0-9]+)([hdw]?)")
-_UNITS = {"h": 3600.0, "d": 86400.0, "w": 604800.0}
 _RULES = ("last", "hourly", "daily", "weekly", "monthly")
 
 
@@ -63,7 +61,7 @@ def prune(
             hint=f"to select by label and name, put the label in the pattern: --match 'auto-{series.label}-*'",
         )
     keep = Keep(
-        older_than=parse_age(older_than) if older_than else None,
+        older_than=parse_older_than(older_than) if older_than else None,
         **{name: parse_count(text, name) for name, text in numbers.items() if text},
     )
     if not keep.by_number and keep.older_than is None:
@@ -144,12 +142,15 @@ def parse_wait(text: str) -> float:
     return float(text)
 
 
-def parse_age(text: str) -> float:
-    """Convert an age such as ``30d``, ``12h`` or ``2w`` to seconds. A plain number means days."""
-    match = _AGE.fullmatch(text)
-    if match is None:
+def parse_older_than(text: str) -> float:
+    """Convert an age such as ``30d``, ``12h`` or ``2w`` to seconds. A plain number means days.
+
+    Minutes are refused, because ``3m`` could be meant as three months.
+    """
+    age = parse_age(f"{text}d" if text.isdecimal() else text, units=("h", "d", "w"))
+    if age is None:
         raise UsageError(f"{text!r} is not a valid age", hint="for example: 30d, 12h or 2w")
-    return int(match[1]) * _UNITS[match[2] or "d"]
+    return age
 
 
 def parse_count(text: str, name: str) -> int:

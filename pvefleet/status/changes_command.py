@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import re
 from datetime import datetime
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.typed_time import parse_time
+from pvefleet.core.typed_time import parse_age, parse_time
 from pvefleet.diagnosis.changes.report import SECTIONS, ChangesReport, changes_report
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.problems import status_problems
 from pvefleet.status.sections import STATUS_SECTIONS
 from pvefleet.views.present import present_note
-
-_AGE = re.compile(r"([0-9]{1,9}) ?(s|m|min|h|d|w)")
-_UNIT_SECONDS = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 
 
 def cluster_changes(fleet: Fleet, *, since: str = "") -> ChangesReport:
@@ -33,8 +29,8 @@ def cluster_changes(fleet: Fleet, *, since: str = "") -> ChangesReport:
 
 def _parse_since(text: str, now: float) -> tuple[float, str]:
     """Return the time that *text* means. Unless *text* is an age, also return a sentence on how it was read."""
-    if age := _AGE.fullmatch(text.strip()):
-        return max(0.0, now - int(age[1]) * _UNIT_SECONDS[age[2]]), ""
+    if (age := parse_age(text)) is not None:
+        return max(0.0, now - age), ""
     try:
         typed = parse_time("--since", text, now=now, default_zone=None)
     except UsageError as error:

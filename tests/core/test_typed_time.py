@@ -1,4 +1,4 @@
-"""Tests for the parser of the times that an operator passes to options such as ``--since``."""
+"""Tests for the parser of the times and ages that an operator passes to options such as ``--since``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.typed_time import parse_time
+from pvefleet.core.typed_time import parse_age, parse_time
 from pvefleet.views.local_time import local_time
 
 NOW = datetime.fromisoformat("2026-12-28T06:00:00Z").timestamp()
@@ -69,6 +69,7 @@ def test_printed_local_time_parses_back_to_the_same_timestamp(seconds: float) ->
     [
         *("2026-12-28 03-10", "2026-12-28_03-10", "2026-12-28 06.30", "2026-02-30", "25:00", "yesterday", "20261121"),
         *("2026-11-18 03:10 EST", "2026-11-18 03:10 CEST", "2026-03-29 02:30", "0001-01-01", "03:10 +99", ""),
+        *("14", "1h", "1e9", "nan", "01/02/2026", "24:00", "2026-11-18+01:00", "2026-11-18 03:10 UTC+2", "9" * 30),
     ],
 )
 def test_time_parser_refuses_malformed_and_nonexistent_times(text: str) -> None:
@@ -90,3 +91,22 @@ def test_parsed_time_is_described_in_both_the_default_and_the_local_zone() -> No
     typed = parse_time("--since", "05:10", now=NOW, default_zone=UTC)
 
     assert typed.reading == "--since 05:10 is read as 2026-12-28 05:10:00 UTC, which is 2026-12-28 06:10:00 CET"
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [("0h", 0), ("90s", 90), ("90 sec", 90), ("15m", 900), ("15min", 900), (" 2w ", 1209600), ("1d 12h", 129600)],
+)
+def test_age_is_whole_numbers_with_units(text: str, seconds: int) -> None:
+    assert parse_age(text) == seconds
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("", "7", "1M", "1D", "1mo", "1ms", "1y", "-5m", "1:30", "1e9", "nan"),
+        *("1.5h", "1..5w", "2d3", "1h 1h", "30m 1h", "999999999w", "9" * 30 + "d"),
+    ],
+)
+def test_ambiguous_malformed_or_huge_age_is_not_read(text: str) -> None:
+    assert parse_age(text) is None

@@ -12,7 +12,7 @@ from pvefleet.engine.planning import plan_reads
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.snapshots import command as snapshot_create
-from pvefleet.snapshots.command import apply, parse_age, parse_count, parse_wait, prune
+from pvefleet.snapshots.command import apply, parse_count, parse_older_than, parse_wait, prune
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.naming import check_name, generate_name, label_of, unique_name
 from pvefleet.snapshots.retention import Keep
@@ -58,10 +58,10 @@ def test_generated_snapshot_names_are_valid_and_their_label_can_be_read_back() -
 
 
 def test_snapshot_age_count_and_wait_options_are_parsed_or_rejected() -> None:
-    assert [parse_age(text) for text in ("30d", "30", "12h", "2w")] == [30 * 86400, 30 * 86400, 12 * 3600, 14 * 86400]
-    for wrong in ("", "d", "3m", "-1d", "1.5d"):
+    assert [parse_older_than(text) / 3600 for text in ("30d", "30", "12h", "2w", "0h")] == [720, 720, 12, 336, 0]
+    for wrong in ("", "d", "3m", "1d 3m", "90s", "-1d", "1.5d"):
         with pytest.raises(UsageError):
-            parse_age(wrong)
+            parse_older_than(wrong)
     assert (parse_count("7", "daily"), parse_wait("600")) == (7, 600.0)
     with pytest.raises(UsageError, match="--keep-daily must be a number, not 'seven'"):
         parse_count("seven", "daily")

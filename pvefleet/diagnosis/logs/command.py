@@ -17,7 +17,7 @@ from pvefleet.core.errors import OutcomeUnknown, UsageError
 from pvefleet.core.node import MAX_OUTPUT_BYTES, Node, Outcome, output_limit_error
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.core.typed_time import describe_reading, parse_time
+from pvefleet.core.typed_time import describe_reading, parse_age, parse_time
 from pvefleet.diagnosis.logs import recording
 from pvefleet.diagnosis.logs.journals import LogAnswer, LogPoll, LogQuery, NodeLog, logs_report, parse_log_answer
 from pvefleet.diagnosis.logs.report import LogsReport
@@ -46,7 +46,6 @@ _POLL_SECONDS = 2.0
 _SINCE, _LINES = "1h", "500"
 """The defaults of ``--since`` and ``--lines``."""
 _MAX_LINES = 100_000
-_AGE = re.compile(r"\d+\s*(?:s|sec|m|min|h|d|w)\Z")
 _UNIX_TIME = re.compile(r"@\d+(?:\.\d+)?\Z")
 _DAYS_AGO = {"today": 0, "yesterday": 1}
 _WITHOUT_ZONE = re.compile(r"(?:\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d)?)?|\d\d:\d\d(?::\d\d)?)\Z")
@@ -64,8 +63,8 @@ def parse_query(*, unit: str, since: str, grep: str, lines: str, now: float | No
     for name in units:
         if not re.match(r"[A-Za-z0-9][A-Za-z0-9@:._\\-]*\Z", name):
             raise UsageError(f"--unit must be a list of systemd unit names, not {name!r}")
-    if _AGE.match(since):
-        when = f"-{since.replace(' ', '')}"
+    if parse_age(since) is not None:
+        when = "-" + "".join(since.split())
     elif since in _DAYS_AGO:
         when = since
         _note_start_of_day(since, now or 0.0)
