@@ -1,4 +1,4 @@
-"""Text in the files that Proxmox VE writes without an encoding, such as ha/resources.cfg and ha/groups.cfg.
+"""Text in the files that Proxmox VE writes without an encoding: ha/resources.cfg and ha/groups.cfg.
 
 Perl writes such a file as Latin-1, unless the new value has a character beyond Latin-1. Then it writes the whole file
 as UTF-8, and encodes the bytes of all earlier values once more. One file can therefore mix several encodings.
@@ -18,14 +18,16 @@ def escape_rule_comment(comment: str) -> str:
 
 
 def decode_file(content: bytes) -> str:
-    """Decode such a file, each line separately."""
-    if content.isascii():
-        return content.decode("ascii")
-    return "\n".join(undo_utf8_encoding(line) for line in content.decode("latin-1").split("\n"))
+    """Decode resources.cfg or groups.cfg, by removing every layer of UTF-8 from each line.
+
+    No single encoding is right. One file can contain ``é`` as Latin-1, ``Łódź`` as UTF-8, and an earlier ``Łódź``
+    encoded twice. A step that sets a comment is done only when it reads the same text back.
+    """
+    return "\n".join(read_back(line) for line in content.decode("latin-1").split("\n"))
 
 
-def undo_utf8_encoding(text: str) -> str:
-    """Remove every layer of UTF-8 encoding from *text*, in which each character may stand for one byte."""
+def read_back(text: str) -> str:
+    """Return what :func:`decode_file` makes of *text* after Proxmox VE has stored it."""
     while not text.isascii():
         try:
             text = text.encode("latin-1").decode("utf-8")

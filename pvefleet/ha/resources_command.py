@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.perl_text import undo_utf8_encoding
+from pvefleet.core.perl_text import read_back
 from pvefleet.ha.manage_resources import AddGuests, SetGuests
 from pvefleet.ha.resource_steps import DISABLED, IGNORED, STARTED, STOPPED
 
@@ -46,5 +46,15 @@ def _validated_options(options: dict[str, str | None]) -> tuple[tuple[str, str],
     if not given.get("comment", "").isprintable():
         raise UsageError("--comment must be a single line of printable text")
     if "comment" in given:
-        given["comment"] = undo_utf8_encoding(given["comment"].strip())
+        given["comment"] = given["comment"].strip()
+        require_readable_comment(given["comment"])
     return tuple(sorted(given.items()))
+
+
+def require_readable_comment(comment: str) -> None:
+    """Refuse a comment of a resource or group that would be read back as another text, and so could not be verified."""
+    if (other_text := read_back(comment)) != comment:
+        raise UsageError(
+            f"--comment {comment!r} cannot be verified, because Proxmox VE stores it like {other_text!r}",
+            hint="check that your terminal uses UTF-8, or change the comment",
+        )

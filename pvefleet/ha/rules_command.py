@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.perl_text import undo_utf8_encoding
 from pvefleet.ha.manage_groups import AddGroup, SetGroup
 from pvefleet.ha.manage_rules import AddRule, SetRule
+from pvefleet.ha.resources_command import require_readable_comment
 from pvefleet.ha.rule_request import RuleRequest
 from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE
 
@@ -49,7 +49,7 @@ def parse_rule_options(
         avoid=_split_nodes(avoid, ",", "--avoid"),
         affinity=POSITIVE if together else NEGATIVE if apart else "",
         strict=True if strict else False if no_strict else None,
-        comment=None if comment is None else undo_utf8_encoding(comment.strip()),
+        comment=None if comment is None else comment.strip(),
         disabled=True if off else False if on else None,
         failback={"yes": True, "no": False}.get(failback),
     )
@@ -77,6 +77,7 @@ def add_group(group: str, request: RuleRequest) -> AddGroup:
     """Return the procedure that creates a group."""
     if not (request.prefer or request.avoid):
         raise UsageError("the HA group has no nodes", hint="pass --prefer NODES or --avoid NODES")
+    require_readable_comment(request.comment or "")
     return AddGroup(_validated_name(group), request)
 
 
@@ -85,6 +86,7 @@ def set_group(group: str, request: RuleRequest) -> SetGroup:
     if request == RuleRequest():
         hint = "pass an option such as --add-guests, --drop-guests or --prefer"
         raise UsageError("no change to the HA group was specified", hint=hint)
+    require_readable_comment(request.comment or "")
     return SetGroup(group, request)
 
 

@@ -35,12 +35,14 @@ def current_comment(etc_pve: Path, owner: CommentOwner, name: str) -> str:
         content = (etc_pve / _FILES[owner]).read_bytes()
     except FileNotFoundError:
         return ""
+    is_escaped = owner in (CommentOwner.RULE, CommentOwner.JOB)
+    text = content.decode(errors="replace") if is_escaped else decode_file(content)
     section = ""
-    for line in decode_file(content).split("\n"):
+    for line in text.split("\n"):
         if heading := _HEADING.fullmatch(line):
             section = f"{heading[1]}:{heading[2]}" if owner is CommentOwner.RESOURCE else heading[2]
         elif section == name and (comment := _COMMENT.fullmatch(line)):
-            return unquote(comment[1]) if owner in (CommentOwner.RULE, CommentOwner.JOB) else comment[1]
+            return unquote(comment[1]) if is_escaped else comment[1]
     return ""
 
 

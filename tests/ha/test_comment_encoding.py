@@ -7,8 +7,9 @@ import tarfile
 
 import pytest
 
+from pvefleet.core.errors import UsageError
 from pvefleet.facts.pve import ha
-from pvefleet.ha import resources_command
+from pvefleet.ha import resources_command, rules_command
 
 
 def read_files(name: str, content: bytes) -> ha.HaFiles:
@@ -36,8 +37,22 @@ def test_an_ha_group_comment_is_decoded_as_latin1() -> None:
     assert [group.comment for group in groups or ()] == ["séparés"]
 
 
-@pytest.mark.parametrize(("typed", "read_back"), [("  db é ", "db é"), ("caf\xc3\xa9", "café")])
-def test_an_ha_comment_from_the_command_line_is_normalized_to_the_form_that_is_read_back(
-    typed: str, read_back: str
-) -> None:
-    assert resources_command._validated_options({"comment": typed}) == (("comment", read_back),)
+def test_an_ha_rule_comment_is_decoded_exactly_once() -> None:
+    content = "node-affinity: front\n\tcomment Ã© %C3%83%C2%A9\n\tnodes pve01\n\tresources vm:100\n".encode()
+
+    assert [rule.comment for rule in read_files("rules.cfg", content).rules.value or ()] == ["Ã© Ã©"]
+
+
+def test_a_typed_ha_comment_is_only_stripped() -> None:
+    assert resources_command._validated_options({"comment": "  db é "}) == (("comment", "db é"),)
+    assert rules_command.parse_rule_options(comment=" cafÃ© ").comment == "cafÃ©"
+
+
+def test_a_resource_or_group_comment_that_would_be_read_back_as_another_text_is_refused() -> None:
+    request = rules_command.parse_rule_options(prefer="pve01", comment="cafÃ©")
+
+    with pytest.raises(UsageError, match="stores it like 'café'"):
+        resources_command.set_resources("100", state="", comment="cafÃ©")
+    for build_procedure in (rules_command.add_group, rules_command.set_group):
+        with pytest.raises(UsageError, match="stores it like 'café'"):
+            build_procedure("front", request)

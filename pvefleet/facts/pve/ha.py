@@ -294,7 +294,10 @@ def _unpack(archive: bytes) -> Mapping[str, _Stored]:
                     # tar pads a file with zeros if it shrank while being read.
                     content = stream.read().rstrip(b"\0")
                     digest = hashlib.sha256(content).hexdigest()
-                    text = perl_text.decode_file(content)
+                    if member.name.endswith(("/resources.cfg", "/groups.cfg")):
+                        text = perl_text.decode_file(content)
+                    else:
+                        text = content.decode(errors="replace")
                     found[member.name.removeprefix("./")] = _Stored(text, digest, int(member.mtime))
     except (tarfile.TarError, EOFError) as error:
         raise ParseError("ha-files", f"the archive is truncated or corrupt: {error}") from None
