@@ -12,9 +12,10 @@ from pathlib import Path
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import Inventory
 from pvefleet.fleet.hosts_editing import CannotEditError, HostsChange, apply_changes
-from pvefleet.fleet.hosts_schema import SchemaError
 from pvefleet.fleet.inventory import build_inventory, load_inventory
 from pvefleet.fleet.toml_file import read_toml, toml_text
+from pvefleet.fleet.toml_lines import key_text
+from pvefleet.fleet.toml_records import SchemaError
 from pvefleet.node_runtime.durable_files import replace_file
 
 _BOM = b"\xef\xbb\xbf"
@@ -61,7 +62,7 @@ class HostsFile:
             raise Refused(message, hint=f"add this setting manually: {error}") from error
         except SchemaError as error:
             raise Refused(
-                f"the change would make {self.path} invalid: {'.'.join(error.keys)}: {error.reason}", hint=error.hint
+                f"the change would make {self.path} invalid: {key_text(error.keys)}: {error.reason}", hint=error.hint
             ) from error
 
     def write(self, text: str) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
@@ -29,18 +28,10 @@ from pvefleet.core.inventory import (
 from pvefleet.core.node_name import names_in_cluster, unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.addresses import SSH_PORT, check_port, parse_endpoint
-from pvefleet.fleet.hosts_schema import (
-    BmcTable,
-    ClusterTable,
-    HostsTable,
-    Keys,
-    NodeTable,
-    SchemaError,
-    check_value,
-    decode,
-    suggest_similar,
-)
+from pvefleet.fleet.hosts_schema import BmcTable, ClusterTable, HostsTable, NodeTable, check_value, decode
 from pvefleet.fleet.toml_file import read_toml
+from pvefleet.fleet.toml_lines import Keys
+from pvefleet.fleet.toml_records import SchemaError, suggest_similar
 
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]*[A-Za-z0-9])?\Z")
 _BMC_TYPES: dict[str, Literal["ipmitool", "redfish"]] = {"ipmitool": "ipmitool", "redfish": "redfish"}
@@ -59,17 +50,14 @@ def load_inventory(path: Path) -> Inventory:
 
     Raises:
         InventoryError: the file cannot be read, is not valid TOML, or has an invalid key or value. The message gives
-            the file, key and reason of the first error.
+            the file, line, key and reason of the first error.
     """
     path = path.absolute()
     document = _parse(path)
     try:
         return build_inventory(path, document)
     except SchemaError as problem:
-        from pvefleet.fleet.hosts_errors import explain_schema_error
-
-        message, hint = explain_schema_error(path, problem, partial(build_inventory, path))
-        raise InventoryError(message, hint=hint) from problem
+        raise InventoryError(problem.message(path), hint=problem.hint) from problem
 
 
 def build_inventory(path: Path, document: dict[str, Any]) -> Inventory:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 from unicodedata import category
 
 from pvefleet.cluster.replicas.model import DEFAULT_SCHEDULE
@@ -14,6 +16,7 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.toml_file import read_toml
+from pvefleet.fleet.toml_records import Decoder, SchemaError, errors_in
 from pvefleet.guests.replicas.jobs import JobSettings
 from pvefleet.guests.selector import parse
 from pvefleet.replication.apply import ApplyJobs
@@ -26,16 +29,23 @@ from pvefleet.replication.update import UpdateJob
 
 NO_RATE = "none"
 _MAX_COMMENT_LENGTH = 4096
-_ENTRY_KEYS: dict[str, tuple[tuple[type, ...], str]] = {
-    "guests": ((str, int), "a string or a single VMID"),
-    "nodes": ((list,), "a list of node names"),
-    "schedule": ((str,), "a string"),
-    "rate": ((int, float, str), "a number"),
-    "comment": ((str,), "a string"),
-    "disabled": ((bool,), "true or false"),
-}
 _EXAMPLE = 'each [[copies]] table needs two keys, such as guests = "100,@tag-db" and nodes = ["pve01", "pve02"]'
 _FORBIDDEN_CATEGORIES = frozenset({"Cc", "Cs", "Zl", "Zp"})
+
+
+@dataclass(frozen=True, slots=True)
+class _CopiesTable:
+    guests: int | str
+    nodes: tuple[int | str, ...]
+    schedule: str = DEFAULT_SCHEDULE
+    rate: float | str = NO_RATE
+    comment: str | None = None
+    disabled: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _CopiesFile:
+    copies: tuple[_CopiesTable, ...]
 
 
 def create(fleet: Fleet, guest: str, target: str, *, schedule: str, rate: str, comment: str) -> CreateJob:
@@ -74,38 +84,35 @@ def apply(fleet: Fleet, file: str, *, prune: bool) -> ApplyJobs:
         # With --prune, an empty file would remove every job. That must be requested explicitly: copies = []
         no_jobs = "to declare no jobs at all, write copies = [] (--prune then deletes all jobs and their replicas)"
         raise UsageError(f"{file} is empty", hint=f"{_EXAMPLE}; {no_jobs}")
-    rows = tables.get("copies", [])
-    if set(tables) - {"copies"} or not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
-        raise UsageError(f"{file} must contain only [[copies]] tables", hint=_EXAMPLE)
-    return ApplyJobs(
-        tuple(_parse_entry(fleet, f"{file}: entry {number}", row) for number, row in enumerate(rows, 1)), prune
-    )
+    with errors_in(Path(file)):
+        entries = Decoder().decode(tables, _CopiesFile).copies
+        return ApplyJobs(tuple(_parse_entry(fleet, index, entry) for index, entry in enumerate(entries)), prune)
 
 
-def _parse_entry(fleet: Fleet, location: str, row: dict[str, Any]) -> Declaration:
-    unknown = set(row) - set(_ENTRY_KEYS)
-    if unknown:
-        raise UsageError(
-            f"{location}: unknown key {min(unknown)!r}", hint=f"known keys: {', '.join(sorted(_ENTRY_KEYS))}"
-        )
-    for key, (kinds, wanted) in _ENTRY_KEYS.items():
-        if key in row and type(row[key]) not in kinds:
-            raise UsageError(f"{location}: {key} must be {wanted}", hint=_EXAMPLE)
-    if missing := [key for key in ("guests", "nodes") if not row.get(key)]:
-        raise UsageError(f"{location}: {missing[0]} is missing", hint=_EXAMPLE)
-    guests = str(row["guests"])
+def _parse_entry(fleet: Fleet, index: int, entry: _CopiesTable) -> Declaration:
+    for key in ("guests", "nodes"):
+        if not getattr(entry, key):
+            raise SchemaError(("copies", index, key), "must not be empty", _EXAMPLE)
+    with _errors_at(index, "guests"):
+        parse(str(entry.guests))
+    with _errors_at(index, "schedule"):
+        schedule = _parse_schedule(fleet, entry.schedule)
+    with _errors_at(index, "rate"):
+        rate = _parse_rate(str(entry.rate))
+    with _errors_at(index, "comment"):
+        comment = _parse_comment(entry.comment or "")
+    with _errors_at(index, "nodes"):
+        nodes = tuple(_parse_node(fleet, str(node)) for node in entry.nodes)
+    settings = JobSettings(schedule, rate, comment, entry.disabled)
+    return Declaration(str(entry.guests), nodes, settings, entry.comment is not None)
+
+
+@contextmanager
+def _errors_at(index: int, key: str) -> Iterator[None]:
     try:
-        parse(guests)
-        settings = JobSettings(
-            _parse_schedule(fleet, row.get("schedule", DEFAULT_SCHEDULE)),
-            _parse_rate(str(row.get("rate", NO_RATE))),
-            _parse_comment(row.get("comment", "")),
-            row.get("disabled", False),
-        )
-        nodes = tuple(_parse_node(fleet, str(node)) for node in row["nodes"])
-        return Declaration(guests, nodes, settings, "comment" in row)
+        yield
     except UsageError as error:
-        raise UsageError(f"{location}: {error.message}", hint=error.advice) from error
+        raise SchemaError(("copies", index, key), error.message, error.advice) from error
 
 
 def _parse_node(fleet: Fleet, name: str) -> str:

@@ -12,9 +12,8 @@ from pvefleet.app.registry import view_of
 from pvefleet.cluster.runs.report import PlanReport, RunReport
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.hosts_errors import explain_schema_error
-from pvefleet.fleet.hosts_schema import SchemaError, decode_as
 from pvefleet.fleet.toml_file import read_toml
+from pvefleet.fleet.toml_records import Decoder, errors_in
 from pvefleet.views.present import present_plan
 from pvefleet.wizards.cluster_report import WizardReport
 from pvefleet.wizards.ha_report import HaWizardReport
@@ -49,16 +48,8 @@ def read_answers(fleet: Fleet, file: str, kind: type[A], *, example: str, **usua
             return None
         hint = f"pass --answers FILE, a TOML file with keys such as {example}"
         raise UsageError("the wizard cannot ask questions without a terminal", hint=hint)
-
-    def build(table: dict[str, Any]) -> A:
-        return decode_as(kind, usual | table)
-
-    table = read_toml(Path(file))
-    try:
-        return build(table)
-    except SchemaError as problem:
-        message, hint = explain_schema_error(Path(file), problem, build)
-        raise UsageError(message, hint=hint) from problem
+    with errors_in(Path(file)):
+        return Decoder().decode(usual | read_toml(Path(file)), kind)
 
 
 def confirm_and_run(report: R, options: ChangeOptions, run_stage: RunStage) -> R:

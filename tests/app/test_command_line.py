@@ -84,7 +84,7 @@ def test_malformed_or_huge_number_in_an_option_is_a_usage_error(
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (f"{HOSTS}port = {'9' * 5000}", "hosts.toml: line 3: port: number is too large (5000 digits)"),
+        (f"{HOSTS}port = {'9' * 5000}", "hosts.toml: line 3: number is too large"),
         (f"{HOSTS}[clusters.one.policy]\nconnect_seconds = 1e300", "connect_seconds: must be at most 86400"),
     ],
 )

@@ -35,6 +35,13 @@ INLINE = """\
   pve01 = { address = "10.0.1.11" }
   # the end
 """
+DOTTED = """\
+[clusters.prod]
+nodes.pve01.address = "10.0.1.11"
+transport = "openssh"
+"""
+COMMENTED = TABLES.replace("[groups]", "# racks\n[groups]")
+NEW_TABLE = '[clusters.prod.nodes.pve02]\naddress = "10.0.1.12"\nlinks = ["10.0.2.12"]\n# more of it\n'
 
 
 @pytest.mark.parametrize(
@@ -49,42 +56,49 @@ INLINE = """\
         ),
         (
             ONE_LINERS,
-            ONE_LINERS.replace(
-                "known",
-                'clusters.prod.nodes.pve02.address = "10.0.1.12"\nclusters.prod.nodes.pve02.links = ["10.0.2.12"]\n'
-                "# more of it\nknown",
-            ),
+            f"{ONE_LINERS}\n{NEW_TABLE}",
         ),
-        (
-            INLINE,
-            INLINE.replace(
-                "  # the",
-                '  pve02 = { address = "10.0.1.12", links = ["10.0.2.12"] }\n# more of it\n  # the',
-            ),
-        ),
+        (INLINE, f"{INLINE}\n{NEW_TABLE}"),
+        (DOTTED, f"{DOTTED}\n{NEW_TABLE}"),
+        (DOTTED.rstrip(), f"{DOTTED}\n{NEW_TABLE}"),
+        (COMMENTED, COMMENTED.replace("# racks", f"{NEW_TABLE}\n# racks")),
         (
             "",
             '[clusters.prod.nodes.pve02]\naddress = "10.0.1.12"\nlinks = ["10.0.2.12"]\n# more of it\n',
         ),
     ],
 )
-def test_new_node_is_added_to_hosts_toml_in_the_style_of_the_existing_nodes(before: str, after: str) -> None:
+def test_new_node_is_added_to_hosts_toml_without_changing_other_lines(before: str, after: str) -> None:
     assert apply_changes(before, [ADD_NODE]) == after
 
 
 def test_new_node_is_added_inside_an_inline_table_in_hosts_toml() -> None:
     before = 'clusters.prod = { nodes = { pve01 = { address = "10.0.1.11" } } }  # all in one\n'
-    assert apply_changes(before, [ADD_NODE]) == (
-        'clusters.prod = { nodes = { pve01 = { address = "10.0.1.11" }, '
-        'pve02 = { address = "10.0.1.12", links = ["10.0.2.12"] } } }  # all in one\n'
-    )
+
+    after = apply_changes(before, [ADD_NODE])
+
+    assert tomllib.loads(after)["clusters"]["prod"]["nodes"] == {
+        "pve01": {"address": "10.0.1.11"},
+        "pve02": ADD_NODE.value,
+    }
+    assert after.endswith("}  # all in one\n")
+
+
+def test_updating_a_table_in_hosts_toml_keeps_its_other_keys() -> None:
+    before = '[gateways.bastion]\naddress = "old"\nport = 2222  # forwarded\n'
+
+    after = apply_changes(before, [HostsChange(("gateways", "bastion"), {"address": "new"})])
+
+    assert after == before.replace("old", "new")
 
 
 @pytest.mark.parametrize(
     ("line", "after"),
     [
         ('links = ["10.9.9.9"]  # two "#"', 'links = ["10.0.2.11"]  # two "#"'),
-        ("links = [ # why\n  '10.9.9.9', # b\n]", '# why\n# b\nlinks = ["10.0.2.11"]'),
+        ("links = [ # why\n  '10.9.9.9', # b\n]", 'links = [ # why\n  "10.0.2.11", # b\n]'),
+        ('address = "x"\n\n# racks\n[groups]', 'address = "x"\nlinks = ["10.0.2.11"]\n\n# racks\n[groups]'),
+        ('address = "x"\n# racks\n[groups]', 'address = "x"\nlinks = ["10.0.2.11"]\n# racks\n[groups]'),
         ('address = "x"', 'address = "x"\nlinks = ["10.0.2.11"]'),
         ("", 'links = ["10.0.2.11"]\n'),
     ],
@@ -104,10 +118,10 @@ def test_setting_a_key_in_an_implicit_toml_table_adds_a_table_header() -> None:
     assert apply_changes(before, [HostsChange(("clusters", "prod", "default"), True)]) == after
 
 
-def test_hosts_toml_edit_that_conflicts_with_the_layout_fails_and_shows_the_line() -> None:
+def test_hosts_toml_edit_that_would_lose_a_comment_fails_and_shows_the_line() -> None:
     with pytest.raises(CannotEditError, match=r"clusters\.prod\.nodes\.pve01\.links = "):
         apply_changes(
-            '[clusters.prod.nodes.pve01.links]\n0 = "10.0.2.11"\n',
+            '[clusters.prod.nodes.pve01.links]\n0 = "10.0.2.11"  # switch A\n',
             [HostsChange(("clusters", "prod", "nodes", "pve01", "links"), ["10.0.2.12"])],
         )
 

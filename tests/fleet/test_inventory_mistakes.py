@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import pytest
@@ -27,7 +26,7 @@ MISTAKES = {
     "missing address": (
         "[clusters.c.nodes.n]\n",
         "clusters.c.nodes.n.address: required key is missing",
-        "add the node's IP",
+        "",
     ),
     "number for text": (
         "[clusters.c.nodes.n]\naddress = 1",
@@ -36,6 +35,18 @@ MISTAKES = {
     ),
     "text for a number": (ONE_NODE_TOML + 'port = "ssh"', "pve01.port: must be an integer, not a string", ""),
     "true for a number": (ONE_NODE_TOML + "port = true", "pve01.port: must be an integer, not a boolean", ""),
+    "text for true": (ONE_NODE_TOML + 'direct = "no"', "line 3: clusters.prod.nodes.pve01.direct: must be true or", ""),
+    "a huge integer": (ONE_NODE_TOML + f"port = {2**63}", "pve01.port: number does not fit in 64 bits", ""),
+    "key in capitals": ("[clusters.c.nodes.n]\nADDRESS = 'x'", "line 2: clusters.c.nodes.n.ADDRESS: unk", "address?"),
+    "text for a node": ("[clusters.c.nodes]\nn = 'x'", "line 2: clusters.c.nodes.n: must be a table, not a string", ""),
+    "pairs for a table": ("groups = [['a', ['b']]]\n" + ONE_NODE_TOML, "line 1: groups: must be a table", ""),
+    "number in a list": (
+        ONE_NODE_TOML + "alternatives = [\n  'a',\n  1,\n]",
+        "line 5: clusters.prod.nodes.pve01.alternatives (entry 2): must be a quoted string, not an integer",
+        "",
+    ),
+    "label of a series": (ONE_NODE_TOML + "[clusters.prod.snapshots.a]\nlabel = 'b'", "a.label: unknown key", ""),
+    "series in the policy": (ONE_NODE_TOML + "[clusters.prod.policy.snapshots]", "policy.snapshots: unknown key", ""),
     "fraction for a port": (ONE_NODE_TOML + "port = 22.5", "pve01.port: must be an integer", ""),
     "a date": (
         ONE_NODE_TOML + "[clusters.prod.policy]\nconnect_seconds = 2024-01-01",
@@ -218,65 +229,7 @@ MISTAKES = {
 }
 
 
-CORRECTIONS = {
-    "a node that is an address": (
-        '[clusters.prod.nodes]\nalpha = "10.0.1.11"',
-        'change line 2 to: alpha.address = "10.0.1.11"',
-    ),
-    "two mistakes in one line": (
-        "[clusters.prod.nodes]\nalpha = 'root@10.0.1.11'",
-        'change line 2 to: alpha.address = "10.0.1.11"',
-    ),
-    "nodes without a cluster": (
-        "[nodes.pve01]\naddress = '10.0.1.11'\n[nodes.pve02]\naddress = '10.0.1.12'",
-        "change line 1 to: [clusters.NAME.nodes.pve01] (make the same change in line 3)",
-    ),
-    "a node without a cluster": ("[pve01]\naddress = '10.0.1.11'", "change line 1 to: [clusters.NAME.nodes.pve01]"),
-    "a node right in its cluster": (
-        "[clusters.prod]\n[clusters.prod.pve01]\naddress = '10.0.1.11'",
-        "change line 2 to: [clusters.prod.nodes.pve01]",
-    ),
-    "a cluster at the top": ("[prod.nodes.pve01]\naddress = 'x'", "change line 1 to: [clusters.prod.nodes.pve01]"),
-    "misspelt heading": (
-        "[cluster.prod.nodes.pve01]\naddress = 'x'",
-        "did you mean clusters? change line 1 to: [clusters.prod.nodes.pve01]",
-    ),
-    "misspelt key": (
-        "[clusters.c.nodes.n]\nadress = 'x'  # the first",
-        'did you mean address? change line 2 to: address = "x"',
-    ),
-    "dotted key": ("clusters.c.nodes.n.ip = 'x'", 'change line 1 to: clusters.c.nodes.n.address = "x"'),
-    "names alone": (
-        "[clusters.c]\nnodes = ['a', 'b']",
-        'change line 2 to: nodes = { a = { address = "a" }, b = { address = "b" } }',
-    ),
-    "a fraction for a port": (ONE_NODE_TOML + "port = 22.0", "change line 3 to: port = 22"),
-    "a thousands separator": (ONE_NODE_TOML + "[clusters.prod.policy]\nbackup_rpo_seconds = '93,600'", "= 93600"),
-    "a list for a selector": (ONE_NODE_TOML + "[clusters.prod.policy]\nbackup_exempt = [100, 101]", '= "100,101"'),
-    "text for a list": (ONE_NODE_TOML + "links = 'a, b'", 'change line 3 to: links = ["a", "b"]'),
-    "text for yes": (ONE_NODE_TOML + "[clusters.prod]\ndefault = 'yes'", "change line 4 to: default = true"),
-    "copied from ip addr": (
-        ONE_NODE_TOML + "alternatives = [\n  '10.0.1.12/24',\n]",
-        'change line 3 to: alternatives = ["10.0.1.12"]',
-    ),
-    "copied from a browser": (
-        "[clusters.c.nodes.n]\naddress = 'https://10.0.1.11:8006/#v1'",
-        'change line 2 to: address = "10.0.1.11"',
-    ),
-    "links by corosync's names": (ONE_NODE_TOML + "links = { ring1 = 'a' }", 'change line 3 to: links = { 1 = "a" }'),
-    "misspelt member": (
-        TWO_NODES_TOML + "[clusters.b.nodes.alpha]\naddress = 'x'\n[groups]\nr = ['alhpa', 'pve01']",
-        'did you mean alpha? change line 8 to: r = ["alpha", "pve01"]',
-    ),
-    "one password in an inline table": (
-        ONE_NODE_TOML + "bmc = {type='ipmitool', address='x', user='u', password='hunter2'}",
-        'change line 3 to: bmc = { type = "ipmitool", address = "x", user = "u", password = "prompt" }',
-    ),
-}
-"""Invalid files, each with the end of its hint: the corrected line, which keeps the operator's own values."""
 DUPLICATES = {
-    "a node": (TWO_NODES_TOML + ONE_NODE_TOML, "lines 1 and 5: [clusters.prod.nodes.pve01] is defined twice"),
-    "a key": (ONE_NODE_TOML + "user = 'a'\nuser = 'b'", "lines 3 and 4: user is defined twice"),
     "a node of two clusters": (
         ONE_NODE_TOML + "\n[clusters.b.nodes.pve01]\naddress = 'x'",
         "lines 1 and 4: clusters.b.nodes.pve01: cluster prod",
@@ -293,12 +246,6 @@ DUPLICATES = {
 
 
 class TestMistakes:
-    @pytest.mark.parametrize(("text", "shown"), CORRECTIONS.values(), ids=CORRECTIONS.keys())
-    def test_hosts_toml_error_hint_shows_the_corrected_line(self, tmp_path: Path, text: str, shown: str) -> None:
-        with pytest.raises(InventoryError) as caught:
-            load_hosts_toml(tmp_path, text)
-        assert caught.value.hint.endswith(shown)
-
     @pytest.mark.parametrize(("text", "message"), DUPLICATES.values(), ids=DUPLICATES.keys())
     def test_duplicate_definition_in_hosts_toml_is_reported_with_both_line_numbers(
         self, tmp_path: Path, text: str, message: str
@@ -307,11 +254,6 @@ class TestMistakes:
         with pytest.raises(InventoryError) as caught:
             load_inventory(path)
         assert caught.value.message.startswith(f"{path}: {message}")
-
-    def test_no_corrected_line_is_shown_if_two_node_names_are_equally_similar(self, tmp_path: Path) -> None:
-        with pytest.raises(InventoryError) as caught:
-            load_hosts_toml(tmp_path, TWO_NODES_TOML + "[groups]\nr = ['pve03']")
-        assert not re.search(r"change line|add the node's|add a line", caught.value.hint)
 
     @pytest.mark.parametrize(
         "bmc", ["passwort = 'hunter2'", "password = hunter2", "typ = 'ipmitool'\npassword = 'hunter2'"]
@@ -330,7 +272,7 @@ class TestMistakes:
         path = write_hosts_toml(tmp_path, text)
         with pytest.raises(InventoryError) as caught:
             load_inventory(path)
-        assert caught.value.message.startswith(f"{path}: ")
+        assert caught.value.message.startswith(f"{path}: line")
         assert message in caught.value.message
         assert hint in caught.value.hint
 

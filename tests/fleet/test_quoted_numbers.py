@@ -73,5 +73,5 @@ def test_quoted_text_that_is_not_a_plain_number_is_not_converted(text: str) -> N
 def test_invalid_quoted_replication_rate_limit_is_a_usage_error(tmp_path: Path, rate: str) -> None:
     (tmp_path / "jobs.toml").write_text(f'{JOB}"{rate}"\n')
 
-    with pytest.raises(UsageError, match="entry 1: the rate limit must be a number"):
+    with pytest.raises(UsageError, match=r"line 4: copies\.rate \(entry 1\): the rate limit must be a number"):
         read_jobs(tmp_path / "jobs.toml")

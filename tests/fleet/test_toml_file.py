@@ -34,12 +34,12 @@ def test_key_with_thousands_of_parts_is_refused_before_it_is_parsed(
 ) -> None:
     monkeypatch.delattr("tomllib.loads")
 
-    assert "more than 100 levels deep" in read_error(tmp_path / "f", template.format(part * 30_000)).message
+    assert "a key has more than 100 parts" in read_error(tmp_path / "f", template.format(part * 30_000)).message
 
 
 @pytest.mark.parametrize("template", ["a = 1 # {}", 'a = "\\"{}"', "a = '{}'", 'a = """\n"{}"""', "a = '''\n{}'''"])
-def test_dots_in_strings_and_comments_are_not_counted_as_nesting(tmp_path: Path, template: str) -> None:
-    (tmp_path / "f").write_text(template.format("x." * 500) + "\nb = [" + "1.5, " * 500 + "]")
+def test_sentences_and_decimal_numbers_are_not_counted_as_parts_of_a_key(tmp_path: Path, template: str) -> None:
+    (tmp_path / "f").write_text(template.format("Some words. " * 500) + "\nb = [" + "1.5, " * 500 + "]")
 
     assert list(read_toml(tmp_path / "f")) == ["a", "b"]
 
@@ -52,15 +52,14 @@ def test_toml_file_may_use_carriage_returns_as_line_endings(tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("a = 1\nport = " + "9" * 5000, "line 2: port: number is too large (5000 digits)"),
-        ("[t]\nport = 0x" + "f" * 5000, "t.port: number does not fit in 64 bits"),
-        ("a = '" + "9" * 5000 + "d'", "a: number has more than 1000 digits"),
-        ("a = [[1, -9223372036854775809]]", "a.1.2: number does not fit in 64 bits"),
-        ("deep = " + "[" * 500 + "]" * 500, "more than 100 levels deep"),
-        ("deep = " + "[" * 101 + "]" * 101, "deep: tables or lists are nested more than 100 levels deep"),
-        (".".join(["deep"] * 500) + " = 1", "deep: tables or lists are nested more than 100 levels deep"),
+        ("a = 1\nport = " + "9" * 5000, "line 2: number is too large"),
+        ("[t]\nport = 0x" + "f" * 5000, "line 2: number is too large"),
+        ("a = '" + "9" * 5000 + "d'", "line 1: number is too large"),
+        ("deep = " + "[" * 5000 + "]" * 5000, "tables or lists are nested too deeply"),
+        (b"\xef\xbb\xbfa = 1\n\xe9", "line 2: not UTF-8 text"),
         ("a = 1\nb = = 1", "line 2: invalid TOML: "),
         (b"a = 1\n# caf\xe9", "line 2: not UTF-8 text"),
+        ("a = 1".encode("utf-16-le"), "line 1: not UTF-8 text"),
         ("a = 1".encode("utf-16"), "line 1: not UTF-8 text"),
         ("a = 1\n" + "#" * 10_000_000, "file is larger than 10 MB"),
     ],
@@ -72,49 +71,36 @@ def test_oversized_too_deeply_nested_or_malformed_toml_is_a_usage_error(
 
 
 @pytest.mark.parametrize(
-    ("text", "character"),
-    [("a\u00a0= 1", "no-break space (U+00A0)"), ("a = “x”", "left double quotation mark (U+201C)")],
+    ("line", "column"),
+    [("address = 10.0.1.11", 15), ("address: 1", 8), ("address = “x”", 11), ("a\u00a0= 1", 2), ("default = True", 11)],
 )
-def test_toml_error_hint_names_a_look_alike_unicode_character(tmp_path: Path, text: str, character: str) -> None:
-    assert character in read_error(tmp_path / "f", f"# “fine” here\n{text}").hint
+def test_toml_syntax_error_names_the_line_and_column(tmp_path: Path, line: str, column: int) -> None:
+    error = read_error(tmp_path / "f", f"list = [\n  1,\n]\n{line}\nb = 2\n")
+
+    assert ": line 4: invalid TOML: " in error.message
+    assert error.message.endswith(f"(at column {column})")
+    assert "typographic quotes or no-break spaces" in error.hint
+
+
+def test_unfinished_toml_value_is_reported_in_the_last_line(tmp_path: Path) -> None:
+    message = read_error(tmp_path / "f", "a = 1\nb = [1\n\n").message
+
+    assert message.endswith("line 2: invalid TOML: Unclosed array (at the end of the file)")
 
 
 @pytest.mark.parametrize(
-    ("line", "corrected"),
+    "text",
     [
-        ("address = 10.0.1.11  # the first", 'address = "10.0.1.11"'),
-        ("address: 10.0.1.11", 'address = "10.0.1.11"'),
-        ('address "10.0.1.11"', 'address = "10.0.1.11"'),
-        ('address = "10.0.1.11', 'address = "10.0.1.11"'),
-        ('address = "10.0.1.11";', 'address = "10.0.1.11"'),
-        ("address = “10.0.1.11”", 'address = "10.0.1.11"'),
-        ("links = [10.0.2.11, 10.0.1.11]", 'links = ["10.0.2.11", "10.0.1.11"]'),
-        ('links = ["a",', 'links = ["a"]'),
-        ("default = True", "default = true"),
-        ("port = 022", "port = 22"),
-        ('identity = "C:\\Users\\me\\id"', "identity = 'C:\\Users\\me\\id'"),
-        ("[clusters.prod", "[clusters.prod]"),
+        "hunter2 = 1\nhunter2 = 2\n",
+        "[hunter2]\n[hunter2]\n",
+        "\na = { hunter2 = 1, hunter2 = 2 }\n",
+        "hunter2 = {}\nhunter2.a = 1\n",
     ],
 )
-def test_toml_syntax_error_hint_shows_the_corrected_line(tmp_path: Path, line: str, corrected: str) -> None:
-    error = read_error(tmp_path / "f", f"a = [\n  1,\n]\n{line}\nb = 2\n")
+def test_duplicate_toml_key_is_reported_with_its_line_and_is_not_quoted(tmp_path: Path, text: str) -> None:
+    message = read_error(tmp_path / "f", text).message
 
-    assert ": line 4: invalid TOML: " in error.message
-    assert error.hint.endswith(f"change line 4 to: {corrected}")
-
-
-@pytest.mark.parametrize("line", ["address =", "pve01", "passphrase = secret", "a = { b = c }", "<<<<<<< HEAD"])
-def test_toml_syntax_error_gets_a_generic_hint_if_the_correction_is_unclear(tmp_path: Path, line: str) -> None:
-    assert read_error(tmp_path / "f", line).hint == "put strings in quotes and table names in [brackets]"
-
-
-def test_toml_error_hint_names_a_pasted_markdown_code_fence(tmp_path: Path) -> None:
-    assert "a Markdown code fence, not TOML" in read_error(tmp_path / "f", "```toml\na = 1\n```").hint
-
-
-def test_duplicate_key_in_an_array_of_tables_is_reported_with_both_line_numbers(tmp_path: Path) -> None:
-    several = "[[job]]\nid = 1\n[[job]]\nid = 2\n"
-    assert ": lines 4 and 5: id is defined twice" in read_error(tmp_path / "f", f"{several}id = 3").message
+    assert message == f"{tmp_path / 'f'}: line 2: invalid TOML: a key or table is defined twice"
 
 
 def test_endless_toml_file_is_refused_at_the_size_limit() -> None:

@@ -1,39 +1,42 @@
-"""Tests for locating the lines of each statement in a TOML file, and for formatting a value as TOML."""
+"""Tests for finding the line of a key in a TOML file."""
 
 from __future__ import annotations
 
-import tomllib
+from pathlib import Path
 
 import pytest
 
-from pvefleet.fleet.toml_lines import statements, value_at, value_text
+from pvefleet.fleet.toml_lines import Keys, key_text, location
 
 
 @pytest.mark.parametrize(
-    ("text", "locations"),
+    ("text", "keys", "line"),
     [
-        ("\n# a\na = 1  # b\n[t]\nb.c = 2", [(3, 3, "a"), (4, 4, "t"), (5, 5, "t.b.c")]),
-        ("a = [ # [\n 1, # ]\n 2 ]\nb = 1", [(1, 3, "a"), (4, 4, "b")]),
-        ('a = """one \\\n\n  two"""\nb = 1', [(1, 3, "a"), (4, 4, "b")]),
-        ("a = '''\n''x\n[t]\n'''\nb = 1", [(1, 4, "a"), (5, 5, "b")]),
-        ("[[j]]\na = 1\n[[j]]\na = 2", [(1, 1, "j.0"), (2, 2, "j.0.a"), (3, 3, "j.1"), (4, 4, "j.1.a")]),
-        ('["x = y"]\n"=" = 1', [(1, 1, "x = y"), (2, 2, "x = y.=")]),
+        ("\n# c = 1\nc = 1\n[t]\nb.c = 2", ("t", "b", "c"), 5),
+        ("x = 1\na = [ # [\n 1, # ]\n 2 ]\nb = 1", ("a",), 2),
+        ("a = [\n 1,\n 2,\n]\nb = 1", ("a", 1), 3),
+        ('a = """one \\\n\n  two"""\nb = 1', ("b",), 4),
+        ("a = '''\nb = 1\n[t]\n'''\nb = 1", ("b",), 5),
+        ("p = { command = [\n 'a',\n 'b',\n] }\nb = 1", ("b",), 5),
+        ("[[j]]\na = 1\n[[j]]\na = 2", ("j", 1, "a"), 4),
+        ("[[j]]\na = 1\n[[j]]\nb = 2", ("j", 1, "a"), 3),
+        ('["x = y"]\r\n"=" = 1\r\n', ("x = y", "="), 2),
     ],
 )
-def test_every_toml_statement_is_found_with_its_line_range_key_path_and_value(
-    text: str, locations: list[tuple[int, int, str]]
+def test_location_is_the_line_of_the_key_or_of_the_table_that_lacks_it(
+    tmp_path: Path, text: str, keys: Keys, line: int
 ) -> None:
-    found = list(statements(text))
+    (file := tmp_path / "f").write_text(text)
 
-    assert [(statement.first, statement.last, ".".join(statement.path)) for statement in found] == locations
-    document = tomllib.loads(text)
-    assert all(
-        value_at(document, statement.path) == statement.value for statement in found if statement.value is not None
-    )
+    assert location(file, keys) == f"{file}: line {line}"
 
 
-@pytest.mark.parametrize(
-    "value", ["a", 'a "b"', "C:\\Users", "it's\n\\", 1, -1.5, True, [], ["a", [1]], {}, {"a b": 1}]
-)
-def test_value_formatted_as_toml_parses_back_unchanged(value: object) -> None:
-    assert tomllib.loads(f"a = {value_text(value)}") == {"a": value}
+@pytest.mark.parametrize("text", ["b = 1", "b = [[\n1,\n2,\n3,\n]]\na = 1", "a = 1\n" + "#" * 200_000])
+def test_location_has_no_line_if_the_line_cannot_be_found(tmp_path: Path, text: str) -> None:
+    (file := tmp_path / "f").write_text(text)
+
+    assert location(file, ("a",)) == str(file)
+
+
+def test_key_in_a_message_shows_invisible_characters_and_counts_entries_from_one() -> None:
+    assert key_text(("copies", 0, "a\u00a0\x1b")) == 'copies."a\\u00a0\\u001b" (entry 1)'

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -96,16 +97,17 @@ def test_replication_apply_parses_a_toml_file_into_declarations(tmp_path: Path) 
 @pytest.mark.parametrize(
     ("old", "new", "why"),
     [
-        ("[[copies]]", "[[copy]]", r"must contain only \[\[copies\]\] tables"),
-        ("rate = 50", "speed = 50", "entry 1: unknown key 'speed'"),
-        ("rate = 50", "rate = true", "entry 1: rate must be a number"),
-        ('guests = "@tag-db"', "", "entry 1: guests is missing"),
-        ('guests = "@tag-db"', "guests = true", "entry 1: guests must be a string or a single VMID"),
-        ('nodes = ["pve01", "pve02"]', 'nodes = "pve01"', "entry 1: nodes must be a list of node names"),
-        ("disabled = true", 'disabled = "yes"', "entry 2: disabled must be true or false"),
-        ('"pve02"]\ndis', '"pve22"]\ndis', "entry 2: node 'pve22' is not defined in hosts.toml"),
-        ("*/5", "*/65", "entry 1: invalid schedule: expected a weekday"),
-        ("@tag-db", "@tags-db", "entry 1: '@tags-db' is not a valid guest group"),
+        ("[[copies]]", "[[copy]]", "line 1: copy: unknown key"),
+        ("rate = 50", "speed = 50", "line 5: copies.speed (entry 1): unknown key"),
+        ("rate = 50", "rate = true", "copies.rate (entry 1): must be a number"),
+        ('guests = "@tag-db"', "", "line 1: copies.guests (entry 1): required key is missing"),
+        ('guests = "@tag-db"', 'guests = ""', "copies.guests (entry 1): must not be empty"),
+        ('guests = "@tag-db"', "guests = true", "copies.guests (entry 1): must be a quoted string or an integer"),
+        ('nodes = ["pve01", "pve02"]', 'nodes = "pve01"', "copies.nodes (entry 1): must be a list"),
+        ("disabled = true", 'disabled = "no"', "line 11: copies.disabled (entry 2): must be true or false"),
+        ('"pve02"]\ndis', '"pve22"]\ndis', "line 10: copies.nodes (entry 2): node 'pve22' is not defined in hosts"),
+        ("*/5", "*/65", "copies.schedule (entry 1): invalid schedule: expected a weekday"),
+        ("@tag-db", "@tags-db", "copies.guests (entry 1): '@tags-db' is not a valid guest group"),
         ("[[copies]]", "[[copies", "copies.toml: line 1: invalid TOML: "),
     ],
 )
@@ -115,7 +117,7 @@ def test_replication_apply_rejects_an_invalid_file_and_names_the_entry_and_key(
     file = tmp_path / "copies.toml"
     file.write_text(FILE.replace(old, new, 1))
 
-    with pytest.raises(UsageError, match=why):
+    with pytest.raises(UsageError, match=re.escape(why)):
         replication_jobs.apply(FLEET, str(file), prune=False)
 
 

@@ -48,7 +48,7 @@ def test_a_missing_waivers_file_is_an_error_only_if_it_was_named_explicitly(tmp_
         ('subject = "lab"', "subject = true", "subject"),
         ("[[waiver]]", "[[waivers]]", "waivers"),
         ("[[waiver]]", "[waiver]", "waiver"),
-        (GOOD, "waiver = [1]", "waiver 1 is not a table"),
+        (GOOD, "waiver = [1]", "line 1: waiver (entry 1): must be a table"),
         ("[[waiver]]", "[[waiver", "waivers.toml"),
     ],
 )

@@ -211,23 +211,21 @@ def test_the_wizard_confirmation_accepts_only_yes_and_asks_again_after_an_invali
 
 
 @pytest.mark.parametrize(
-    ("line", "hint"),
+    ("line", "reason"),
     [
-        ('node = ["a"]', 'change line 2 to: nodes = ["a"]'),
-        ('nodes = "pve01, pve02"', 'change line 2 to: nodes = ["pve01", "pve02"]'),
-        ("qdevice = 192.0.2.9", 'change line 2 to: qdevice = "192.0.2.9"'),
-        ("links = 2.0", "change line 2 to: links = 2"),
+        ('node = ["a"]', "node: unknown key"),
+        ('nodes = "pve01, pve02"', "nodes: must be a list, not a string"),
+        ("qdevice = 192.0.2.9", "invalid TOML"),
+        ("links = 2.0", "links: must be an integer"),
     ],
 )
-def test_a_mistake_in_a_wizard_answers_file_is_reported_with_the_corrected_line(
-    tmp_path: Path, line: str, hint: str
-) -> None:
+def test_a_mistake_in_a_wizard_answers_file_is_reported_with_its_line(tmp_path: Path, line: str, reason: str) -> None:
     answers = tmp_path / "answers.toml"
     answers.write_text(f"# answers\n{line}\n")
 
     with pytest.raises(UsageError) as caught:
         wizard(fleet_of(World(1)), answers=str(answers), language="en", options=ChangeOptions(plan=True))
-    assert caught.value.hint.endswith(hint)
+    assert caught.value.message.startswith(f"{answers}: line 2: {reason}")
 
 
 def test_the_cluster_wizard_reads_links_and_addresses_from_an_answers_file(tmp_path: Path) -> None:

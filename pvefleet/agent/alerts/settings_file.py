@@ -19,8 +19,9 @@ from pvefleet.core.inventory import PasswordSource
 from pvefleet.evidence.bmc import fetch_secret
 from pvefleet.facts.agent.alerts import Channel
 from pvefleet.fleet.environment import Environment, expand_path
-from pvefleet.fleet.hosts_schema import suggest_similar
 from pvefleet.fleet.toml_file import read_toml, unquote_number
+from pvefleet.fleet.toml_lines import location
+from pvefleet.fleet.toml_records import suggest_similar
 
 FILE_NAME = "alerts.toml"
 _MAX_TIMEOUT = 30
@@ -62,7 +63,7 @@ def read_settings_file(
     if stat.st_mode & 0o077:
         message = f"other users can access {path}, which holds secret URLs and tokens"
         raise UsageError(message, hint=native_step("run", f"chmod 600 {shlex.quote(str(path))}", node=""))
-    top = _Table(path, "", read_toml(path, secret=True), environment, plan).checked((*Channel, "enabled", "clusters"))
+    top = _Table(path, (), read_toml(path), environment, plan).checked((*Channel, "enabled", "clusters"))
     own = top.table("clusters", clusters).table(cluster, (*Channel, "enabled"))
     enabled = (own if "enabled" in own.values else top).get("enabled", bool, "true or false")
     if enabled is False:
@@ -98,22 +99,27 @@ def read_settings_file(
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Table:
-    """A table of the file. *prefix* is its dotted name with a trailing dot, or empty for the top level."""
+    """A table of the file. *keys* lead to it from the top level."""
 
     path: Path
-    prefix: str
+    keys: tuple[str, ...]
     values: dict[str, Any]
     environment: Environment
     plan: bool
 
-    def error(self, key: str, reason: str, hint: Hint = ()) -> UsageError:
-        return UsageError(f"{self.path}: {self.prefix}{key} {reason}", hint=hint)
+    @property
+    def prefix(self) -> str:
+        return "".join(f"{key}." for key in self.keys)
+
+    def error(self, key: str, reason: str, hint: Hint = (), *, shown: str = "") -> UsageError:
+        where = location(self.path, (*self.keys, key))
+        return UsageError(f"{where}: {self.prefix}{shown or key} {reason}", hint=hint)
 
     def checked(self, known: tuple[str, ...]) -> _Table:
         for key in self.values:
             if key not in known:
                 hint = suggest_similar(key.lower(), known) or f"valid keys: {', '.join(known)}"
-                raise self.error(_shown(key), "is not a known key", hint)
+                raise self.error(key, "is not a known key", hint, shown=_shown(key))
         return self
 
     def get(self, key: str, kind: Any, wanted: str) -> Any:
@@ -123,7 +129,7 @@ class _Table:
 
     def table(self, key: str, known: tuple[str, ...] | None) -> _Table:
         values = self.get(key, dict, f"a table, written as [{self.prefix}{key}]") or {}
-        table = replace(self, prefix=f"{self.prefix}{key}.", values=values)
+        table = replace(self, keys=(*self.keys, key), values=values)
         return table if known is None else table.checked(known)
 
     def argv(self, key: str) -> tuple[str, ...]:

@@ -131,7 +131,7 @@ def test_alerts_toml_that_other_users_can_read_is_refused(tmp_path: Path) -> Non
         (f"[webhook]\nurl = {URL}", "line 2: invalid TOML"),
         (f"[webhook]\nurl = “{URL}”", "line 2: invalid TOML"),
         (f'[webhook]\n"{URL}" = 1\n"{URL}" = 2', "defined twice"),
-        (f'[webhook]\n"{URL}" = 1', "webhook.*** is not a known key"),
+        (f'[webhook]\n"{URL}" = 1', "line 2: webhook.*** is not a known key"),
         (f'webhook = "{URL}"', "webhook must be a table, written as [webhook]"),
         (f'[webhooks]\nurl = "{URL}"', "did you mean webhook?"),
         (f'[clusters.prd.webhook]\nurl = "{URL}"', "did you mean prod?"),
