@@ -19,7 +19,7 @@ def task_missing() -> str:
         program.parse_core_args()
     except ParseError:
         return ""  # Fabric reports the error itself.
-    if not program._remainder_only:
+    if program.core.unparsed or not program.core.remainder or program.args.complete.value:
         return ""
     hosts = program.args.hosts.value
     return f"fab {f'-H {hosts} ' if hosts else ''}cluster.exec -- {shlex.join(shlex.split(program.core.remainder))}"

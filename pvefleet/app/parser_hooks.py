@@ -28,7 +28,6 @@ def install_parser_hooks(program: Any, tasks: Collection) -> None:
 
         print_completions(program.core.remainder, tasks, core)
         raise Exit
-    program._make_parser = lambda: parser_for(program.core.unparsed, program.collection, program.initial_context)
     program.parse_tasks = partial(_parse_tasks, program, tasks)
     program.print_task_help = lambda name: print_help_page(
         task_help(program.collection[name], program.parser.contexts[name])
@@ -77,12 +76,17 @@ def _without_help_request(program: Any, tasks: Collection) -> list[str]:
 
 
 def _parse_tasks(program: Any, tasks: Collection) -> None:
+    """Set the attributes that Invoke documents for ``Program.parse_tasks``, with a parser for only the named tasks."""
+    program.parser = parser_for(program.core.unparsed, program.collection, program.initial_context)
     try:
-        type(program).parse_tasks(program)
+        program.core_via_tasks, *program.tasks = program.parser.parse_argv(program.core.unparsed)
     except (ParseError, ValueError) as error:
         from pvefleet.app.parse_errors import explain_parse_error
 
         _reject(explain_parse_error(error, program.core.unparsed, tasks, program.initial_context))
+    for name, option in program.core_via_tasks.args.items():
+        if option.got_value:
+            program.args[name] = option
     take_over_debug(program)
     # Invoke only honors --version before the task, and would run the task otherwise.
     if program.args.version.value:

@@ -56,7 +56,10 @@ class NodeConnection(Connection):  # type: ignore[misc]
     *channel_seconds* is the timeout for opening a command channel.
     """
 
-    _spent: bool
+    # Invoke stores an attribute in the configuration unless the class has it.
+    stream: Any = None
+    channel_seconds = 0.0
+    _spent = False
 
     def __init__(
         self, endpoint: Endpoint, user: str, stream: socket.socket | Channel, *, channel_seconds: float
@@ -64,7 +67,8 @@ class NodeConnection(Connection):  # type: ignore[misc]
         super().__init__(
             endpoint.host, user=user, port=endpoint.port, config=_config(), gateway=False, forward_agent=False
         )
-        self._set(stream=stream, channel_seconds=channel_seconds, _spent=False)
+        self.stream = stream
+        self.channel_seconds = channel_seconds
         # Fabric's default policy trusts any host. Reject all hosts until `login` has the pinned keys.
         self.client.set_missing_host_key_policy(RejectPolicy())
 
