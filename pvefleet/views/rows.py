@@ -1,13 +1,18 @@
-"""Print tables with thousands of rows in a fraction of a second. rich's tables take seconds for as many rows."""
+"""Print tables with thousands of rows, and choose the columns that fit the terminal.
+
+With ``rich.table.Table``, ``guest.list`` takes 2.8 times as long for 5,000 guests, and twice as long with fixed widths.
+On a narrow terminal, it also reduces a column to nothing without saying so, such as the error of a replication job.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 
 from rich.cells import cell_len, set_cell_size
-from rich.console import Console, ConsoleOptions, RenderResult
-from rich.segment import Segment
+from rich.console import Console
+from rich.segment import Segment, Segments
 from rich.style import Style
 from rich.text import Text
 
@@ -69,25 +74,28 @@ def print_rows(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], consol
     ]
     kept = [columns[index] for index in visible]
     texts = [[_styled(row[index]) for index in visible] for row in rows]
-    natural = _widths(kept, texts)
+    heading = [(column.name, "title") for column in kept]
+    natural = [max(cell_len(text) for text, _ in cells) for cells in zip(heading, *texts, strict=True)]
     space = max_table_width(console)
     widths = _fit(kept, natural, space)
-    record_hidden_columns(
-        console, [kept[index].name for index, width in enumerate(widths) if not width and not kept[index].below]
-    )
-    below = [index for index, width in enumerate(widths) if not width and kept[index].below]
+    removed = [index for index, width in enumerate(widths) if not width]
+    record_hidden_columns(console, [kept[index].name for index in removed if not kept[index].below])
+    below = [index for index in removed if kept[index].below]
     folded = [
         index for index, column in enumerate(kept) if not column.shrink_order and 0 < widths[index] < natural[index]
     ]
-    lines: list[Sequence[_Styled]] = []
-    under: dict[int, list[_Styled]] = {}
+    styles = {style: console.get_style(style) for row in (heading, *texts) for _, style in row if style}
+    segments: list[Segment] = []
+    if any(column.name for column in kept):
+        segments += _line(heading, kept, widths, styles)
     for row in texts:
-        lines += _wrap_row(row, folded, widths, console) if folded else [row]
+        for line in _wrap_row(row, folded, widths, console) if folded else [row]:
+            segments += _line(line, kept, widths, styles)
         for text, style in (row[index] for index in below if row[index][0] not in _EMPTY_VALUES):
             indent = min(widths[0] + _GAP, space // 4)
-            wrapped = Text(text).wrap(console, space - indent)
-            under.setdefault(len(lines) - 1, []).extend((" " * indent + line.plain.rstrip(), style) for line in wrapped)
-    console.print(_Rows(kept, lines, widths, under, space), soft_wrap=shows_all_columns(console))
+            for part in _wrap(text, space - indent, console):
+                segments += (Segment(" " * indent + part, styles.get(style)), Segment.line())
+    console.print(Segments(segments), soft_wrap=shows_all_columns(console))
 
 
 def _empty(rows: Sequence[Sequence[Cell]], index: int, empty_values: frozenset[str]) -> bool:
@@ -96,15 +104,6 @@ def _empty(rows: Sequence[Sequence[Cell]], index: int, empty_values: frozenset[s
 
 def _styled(cell: Cell) -> _Styled:
     return (cell, "") if isinstance(cell, str) else cell
-
-
-def _widths(columns: Sequence[Column], rows: Sequence[Sequence[_Styled]]) -> list[int]:
-    widths = [cell_len(column.name) for column in columns]
-    for row in rows:
-        for index, (text, _) in enumerate(row):
-            if len(text) > widths[index] or not text.isascii():
-                widths[index] = max(widths[index], cell_len(text))
-    return widths
 
 
 def _fit(columns: Sequence[Column], natural: Sequence[int], space: int) -> list[int]:
@@ -147,69 +146,38 @@ def _min_width(column: Column, natural: int, floor: int) -> int:
     return natural if column.is_removable else floor
 
 
+def _wrap(text: str, width: int, console: Console) -> list[str]:
+    return [line.plain.rstrip() for line in Text(text).wrap(console, width)]
+
+
 def _wrap_row(
     row: Sequence[_Styled], folded: Sequence[int], widths: Sequence[int], console: Console
-) -> list[Sequence[_Styled]]:
+) -> Iterator[Sequence[_Styled]]:
     """Split a row into as many lines as the wrapped columns in *folded* need."""
-    parts = {
-        index: [line.plain.rstrip() for line in Text(row[index][0]).wrap(console, widths[index])] for index in folded
-    }
-    lines: list[Sequence[_Styled]] = []
-    for number in range(max(1, *map(len, parts.values()))):
-        lines.append(
-            [
-                ("".join(parts[index][number : number + 1]) if index in parts else "" if number else text, style)
-                for index, (text, style) in enumerate(row)
-            ]
-        )
-    return lines
+    cells = [
+        [(part, style) for part in (_wrap(text, widths[index], console) if index in folded else [text])]
+        for index, (text, style) in enumerate(row)
+    ]
+    return zip_longest(*cells, fillvalue=("", ""))
 
 
-@dataclass(frozen=True)
-class _Rows:
-    columns: Sequence[Column]
-    rows: Sequence[Sequence[_Styled]]
-    widths: Sequence[int]
-    under: Mapping[int, Sequence[_Styled]]
-    """Extra lines to print below a row, by row number."""
-    max_width: int
-
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        texts = (
-            *(cell for row in self.rows for cell in row),
-            *(line for lines in self.under.values() for line in lines),
-        )
-        styles = {style: console.get_style(style) for _, style in texts if style}
-        if any(column.name for column in self.columns):
-            heading = [(column.name, "title") for column in self.columns]
-            styles["title"] = console.get_style("title")
-            yield from self._line(heading, styles)
-        for number, row in enumerate(self.rows):
-            yield from self._line(row, styles)
-            for text, style in self.under.get(number, ()):
-                yield Segment(text, styles.get(style))
-                yield Segment.line()
-
-    def _line(self, row: Sequence[_Styled], styles: dict[str, Style]) -> Iterator[Segment]:
-        remaining = self.max_width
-        shown = [index for index, width in enumerate(self.widths) if width]
-        last = max((index for index in shown if row[index][0]), default=-1)
-        for index in shown:
-            width = min(self.widths[index], remaining)
-            if index > last or width <= 0:
-                break
-            text, style = row[index]
-            yield Segment(_align(text, width, right=self.columns[index].right, fill=index < last), styles.get(style))
-            remaining -= width + _GAP
-            if index < last and remaining > 0:
-                yield Segment(" " * _GAP)
-        yield Segment.line()
-
-
-def _align(text: str, width: int, *, right: bool, fill: bool) -> str:
-    length = len(text) if text.isascii() else cell_len(text)
-    if length > width:
-        return set_cell_size(text, width - 1) + _ELLIPSIS
-    if right:
-        return " " * (width - length) + text
-    return text + " " * (width - length) if fill else text
+def _line(
+    row: Sequence[_Styled], columns: Sequence[Column], widths: Sequence[int], styles: Mapping[str, Style]
+) -> Iterator[Segment]:
+    """Yield the cells of one line, without trailing spaces."""
+    shown = [index for index, width in enumerate(widths) if width]
+    while shown and not row[shown[-1]][0]:
+        shown.pop()
+    for index in shown:
+        (text, style), width, is_last = row[index], widths[index], index == shown[-1]
+        spare = width - cell_len(text)
+        if spare < 0:
+            text = set_cell_size(text, width - 1) + _ELLIPSIS
+        elif columns[index].right:
+            text = " " * spare + text
+        elif not is_last:
+            text += " " * spare
+        yield Segment(text, styles.get(style))
+        if not is_last:
+            yield Segment(" " * _GAP)
+    yield Segment.line()
