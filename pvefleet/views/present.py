@@ -72,7 +72,8 @@ def present_note(text: str) -> None:
         from pvefleet.views.console import console
         from pvefleet.views.wrapping import wrap_prose
 
-        lines = [line.plain for line in wrap_prose(Text(lines[0]), console(sys.stderr).width - len(lead))]
+        width = max(1, console(sys.stderr).width - len(lead))
+        lines = [line.plain for line in wrap_prose(Text(lines[0]), width)]
     sys.stderr.write(lead + f"\n{' ' * len(lead)}".join(lines) + "\n")
 
 

@@ -1,14 +1,10 @@
-"""Break prose into lines without splitting anything that an operator copies: a command, run ID, path or fingerprint.
-
-Advice has its commands in fields, and they get their own lines. This module also protects a command that a sentence
-quotes. It only chooses line breaks, so a wrong match costs no more than a long line.
-"""
+"""Break prose into lines without splitting anything that an operator copies: a command, run ID, path or fingerprint."""
 
 from __future__ import annotations
 
 import re
+import textwrap
 
-from rich.cells import cell_len
 from rich.text import Text
 
 from pvefleet.core.program import NAME, PROGRAM
@@ -28,12 +24,19 @@ _COPIED = re.compile(
     """,
     re.VERBOSE,
 )
+"""A command that a sentence quotes. A wrong match costs no more than a long line.
+
+Advice has its commands in fields, and they get their own lines. But about 90 messages have a command in their text, and
+``textwrap`` alone breaks a fifth of those commands at 80 columns.
+"""
 _COMMAND_LINE = re.compile(rf"(?:^|; )(?:{_NATIVE_PROGRAMS}|ceph|cp|mv|rm) | --?[a-zA-Z]")
-_WORD = re.compile(r"[^ ]+")
 
 
 def contains_command_line(action: str) -> bool:
-    """Check that a step's *action* has a native program or an option, and is not only a description."""
+    """Check that a step's *action* has a native program or an option, and is not only a description.
+
+    The step cannot say so: its note may be a description of three lines, a command line, or both.
+    """
     return _COMMAND_LINE.search(action) is not None
 
 
@@ -50,8 +53,10 @@ def _line_starts(paragraph: Text, width: int) -> list[int]:
     code = [(span.start, span.end) for span in paragraph.spans if span.style == "hint"]
     for start, end in (*code, *(match.span() for match in _COPIED.finditer(masked))):
         masked = masked[:start] + masked[start:end].replace(" ", "_") + masked[end:]
-    starts = [0]
-    for word in list(_WORD.finditer(masked))[1:]:
-        if cell_len(masked[starts[-1] : word.end()]) > width:
-            starts.append(word.start())
+    starts, end = [], 0
+    for line in textwrap.wrap(
+        masked, width, expand_tabs=False, replace_whitespace=False, break_long_words=False, break_on_hyphens=False
+    ):
+        starts.append(masked.index(line, end))
+        end = starts[-1] + len(line)
     return starts[1:]

@@ -46,6 +46,7 @@ def test_messages_wrap_on_a_terminal_but_not_in_a_log(
     "copied",
     [
         FINGERPRINT,
+        "/dev/zvol/rpool/data/vm-100-disk-0-salvaged",
         f"fab run.resume {RUN} --confirm 'pve01 is off, pve02 is off' --yes",
         "qm set 100 --ide2 none,media=cdrom",
         "--off pve02='how you verified it'",
