@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
@@ -50,6 +51,10 @@ class Screen(Console):
         self.hidden_columns: dict[str, None] = {}
         self.shown_fixes: dict[NextStep, str] = {}
 
+    def show_cursor(self, show: bool = True) -> bool:  # noqa: ARG002
+        """Do nothing. A live display hides the cursor, and Ctrl-Z, SIGTERM or ``exec`` would leave it hidden."""
+        return False
+
 
 def console(out: TextIO, width: int | None = None, *, wide: bool = False) -> Screen:
     """Return a console on *out* that uses color only on a terminal and never interprets markup.
@@ -58,7 +63,8 @@ def console(out: TextIO, width: int | None = None, *, wide: bool = False) -> Scr
     """
     options = {"highlight": False, "markup": False, "emoji": False, "soft_wrap": False}
     screen = Screen(wide=wide, width=width, file=out, theme=_THEME, **options)
-    if width is None and not screen.is_terminal and "COLUMNS" not in screen._environ:
+    # rich reads COLUMNS from the process's environment, but does not report whether its width came from there.
+    if width is None and not screen.is_terminal and "COLUMNS" not in os.environ:  # noqa: TID251
         screen.width = _PIPED_WIDTH
     return screen
 

@@ -1,7 +1,12 @@
-"""A live status line at the bottom of a terminal, which is erased before any other output is written."""
+"""A live status line at the bottom of a terminal, which is erased before any other output is written.
+
+rich draws and erases the line, and this module decides when. By itself, ``Live`` blocks after Ctrl-S, and overwrites an
+answer while it is being typed.
+"""
 
 from __future__ import annotations
 
+import io
 import os
 import signal
 import sys
@@ -9,6 +14,7 @@ import termios
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from typing import TextIO, cast
 
 from pvefleet.views.outlet import Outlet, is_writable
 
@@ -17,8 +23,6 @@ _INITIAL_DELAY = 0.3
 _REDRAW_INTERVAL = 0.1
 _PIECE = 128
 """The number of bytes that a writable terminal accepts without blocking."""
-_ERASE_TO_END = b"\x1b[K"
-"""Erases from the cursor to the end of the line."""
 
 Text = Callable[[float, int], str]
 """Returns the current line in ASCII, given the elapsed seconds and the available columns."""
@@ -72,10 +76,41 @@ def _outlet_of(stream: object) -> Outlet | None:
     return raw if isinstance(raw, Outlet) else None
 
 
+class _Terminal(io.TextIOBase):
+    """A terminal that drops output instead of blocking or failing, and while another job is in the foreground."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+
+    def isatty(self) -> bool:
+        return True
+
+    def write(self, text: str, /) -> int:
+        with suppress(OSError):  # Some terminals have no job control.
+            if os.tcgetpgrp(self._descriptor) != os.getpgrp():
+                return 0
+        data = text.encode("ascii", "replace")
+        with suppress(OSError):
+            while data and is_writable(self._descriptor):
+                data = data[os.write(self._descriptor, data[:_PIECE]) :]
+        return len(text) - len(data)
+
+
 class _Line:
     """The live line, and whether the cursor is on an empty line where it can be drawn."""
 
     def __init__(self, terminal: int, text: Text, clock: Callable[[], float], outlets: Sequence[Outlet]) -> None:
+        from rich.live import Live
+
+        from pvefleet.views.console import console
+
+        self._live = Live(
+            console=console(cast("TextIO", _Terminal(terminal))),
+            auto_refresh=False,
+            transient=True,
+            redirect_stdout=False,
+            redirect_stderr=False,
+        )
         self._terminal = terminal
         self._outlets = outlets
         self._text = text
@@ -118,22 +153,13 @@ class _Line:
             if self._ended.is_set() or not self._free or not termios.tcgetattr(self._terminal)[3] & termios.ECHO:
                 # If echo is off, another program, such as ssh-agent, is asking for a secret.
                 return
-            width = (os.get_terminal_size(self._terminal).columns or 80) - 1
+            width = self._live.console.width = (os.get_terminal_size(self._terminal).columns or 80) - 1
             text = self._text(self._clock() - self._since, width)
             if text != self._shown:
                 self._shown = text
-                self._put(b"\r" + text.encode("ascii", "replace") + _ERASE_TO_END)
+                self._live.start()
+                self._live.update(text, refresh=True)
 
     def _clear(self) -> None:
-        if self._shown:
-            self._shown = ""
-            with suppress(OSError):
-                self._put(b"\r" + _ERASE_TO_END)
-
-    def _put(self, data: bytes) -> None:
-        """Write *data* if that does not block and this is the foreground job."""
-        with suppress(OSError):  # Some terminals have no job control.
-            if os.tcgetpgrp(self._terminal) != os.getpgrp():
-                return
-        while data and is_writable(self._terminal):
-            data = data[os.write(self._terminal, data[:_PIECE]) :]
+        self._shown = ""
+        self._live.stop()

@@ -9,8 +9,9 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 
 from rich.console import Console
+from rich.live import Live
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
-from rich.status import Status
+from rich.spinner import Spinner
 from rich.text import Text
 
 from pvefleet.cluster.runs.report import RunEvent
@@ -40,16 +41,18 @@ def progress(*, as_json: bool, quiet: bool = False) -> Iterator[EventHandler]:
     With *as_json*, each event is one line of JSON on standard output. Otherwise, *quiet* suppresses all output.
     """
     console = console_on(sys.stderr)
-    view: _Plain | _Live | Bar = _Live(console) if console.is_terminal else _Plain(console)
+    step_view = _Live if console.is_terminal else _Plain
+    view: _Plain | _Live | Bar = step_view(console)
 
     def show(event: RunEvent) -> None:
         nonlocal view
         if as_json:
             print_event(event)
         elif not quiet:
-            if event.event == "begun" and event.count > MANY_STEPS:
+            if event.event == "begun":
+                # A Live that is started again erases as many lines as it had before, so each run gets a new one.
                 view.stop()
-                view = Bar(console)
+                view = Bar(console) if event.count > MANY_STEPS else step_view(console)
             view(sanitized(event))
 
     with ExitStack() as run:
@@ -120,7 +123,8 @@ class _Live:
 
     def __init__(self, console: Console) -> None:
         self._console = console
-        self._status: Status | None = None
+        self._spinner = Spinner("dots", _BETWEEN_STEPS)
+        self._live = Live(self._spinner, console=console, refresh_per_second=12.5, transient=True)
         self._running: dict[str, RunEvent] = {}
         self._lock = threading.Lock()
 
@@ -128,30 +132,21 @@ class _Live:
         with self._lock:
             if event.event == "begun":
                 _print_begun(event, self._console)
-                self._start()
+                self._live.start()
             elif event.event == "step" and event.phase != "intent":
                 self._running.pop(event.step, None)
-                self._print_result(event)
+                self._redraw()
+                _print_step(event, self._console)
             elif event.event in ("step", "waiting"):
                 self._running[event.step] = event
-                if self._status:
-                    self._status.update(self._text())
+                self._redraw()
             elif event.event == "ended":
                 self.stop()
 
-    def _print_result(self, event: RunEvent) -> None:
-        # If the spinner's thread shrinks the live text during a print, rich erases a line of the results too.
-        was_shown = self._status is not None
-        self.stop()
-        _print_step(event, self._console)
-        if was_shown:
-            self._start()
-
-    def _start(self) -> None:
-        # A Status that is started again erases as many lines as it had before, so each is used only once.
-        self.stop()
-        self._status = Status(self._text(), console=self._console, spinner="dots")
-        self._status.start()
+    def _redraw(self) -> None:
+        # If rich's thread changed the number of live lines during a print, it would erase a line of the results too.
+        self._spinner.update(text=self._text())
+        self._live.refresh()
 
     def _text(self) -> Text:
         oldest = next(iter(self._running.values()), None)
@@ -160,9 +155,7 @@ class _Live:
 
     def stop(self) -> None:
         """Remove the live line."""
-        status, self._status = self._status, None
-        if status:
-            status.stop()
+        self._live.stop()
 
 
 class Bar:

@@ -1,4 +1,8 @@
-"""Lay out a report that is refreshed in place: only complete lines that fit the screen, with changed lines marked."""
+"""Lay out a report that is refreshed in place: only complete lines that fit the screen, with changed lines marked.
+
+``rich.live.Live`` cannot show these reports: it breaks or cuts a command that is wider than the terminal, and drops the
+last line, which has the next step, from a report that is too tall.
+"""
 
 from __future__ import annotations
 

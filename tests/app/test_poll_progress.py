@@ -18,7 +18,7 @@ from pvefleet.core.node import Node
 from pvefleet.fleet.fleet import Fleet
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
-from tests.support.terminal import Terminal, open_terminal, stderr_on_terminal
+from tests.support.terminal import Terminal, open_terminal, render_screen, stderr_on_terminal
 
 pytestmark = pytest.mark.clocked
 
@@ -108,9 +108,9 @@ def test_command_on_a_terminal_shows_the_node_it_waits_for_and_then_erases_the_l
     start = time.monotonic()
     written, code = run_on_terminal("cluster.status")
 
-    assert (code, written.count("\n")) == (11, 0)
-    assert written.startswith("\rwaiting for pve01\x1b[K")
-    assert written.endswith("\r\x1b[K")
+    assert code == 11
+    assert "waiting for pve01" in written
+    assert render_screen(written) == []
     assert time.monotonic() - start > 3
 
 
@@ -128,4 +128,4 @@ def test_progress_line_is_omitted_for_json_dumb_terminals_and_unattended_changes
     written, _ = run_on_terminal(*typed, **options)
 
     assert "waiting" not in written
-    assert "\x1b[K" not in written
+    assert "\x1b[2K" not in written

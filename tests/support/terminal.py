@@ -12,9 +12,11 @@ import termios
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from unittest.mock import patch
 
 from pvefleet.views.outlet import outlet
 
+HIDE_CURSOR = "\x1b[?25l"
 _CONTROL = re.compile(r"(\r|\n|\x1b\[[0-9;?]*[a-zA-Z])")
 
 
@@ -101,7 +103,11 @@ def open_terminal(columns: int = 80) -> Iterator[Terminal]:
 def stderr_on_terminal(columns: int = 80) -> Iterator[Terminal]:
     """Yield a pseudo-terminal to which ``sys.stderr`` is redirected, wrapped as it is during a command."""
     original_stderr = sys.stderr
-    with open_terminal(columns) as pty, os.fdopen(os.dup(pty.program_fd), "w") as file:
+    with (
+        open_terminal(columns) as pty,
+        os.fdopen(os.dup(pty.program_fd), "w") as file,
+        patch.dict(os.environ, TERM="xterm"),
+    ):
         sys.stderr = outlet(file, result=False)
         try:
             yield pty

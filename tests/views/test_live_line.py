@@ -7,7 +7,7 @@ import subprocess
 import sys
 import termios
 import time
-from contextlib import redirect_stdout
+from contextlib import redirect_stdout, suppress
 from pathlib import Path
 
 import pytest
@@ -17,7 +17,7 @@ from pvefleet.views.live_line import live_line
 from pvefleet.views.outlet import outlet
 from pvefleet.views.present import present_note
 from pvefleet.views.prompt import ask_yes
-from tests.support.terminal import open_terminal, stderr_on_terminal
+from tests.support.terminal import HIDE_CURSOR, open_terminal, stderr_on_terminal
 
 pytestmark = pytest.mark.clocked
 
@@ -105,6 +105,7 @@ print(len(secret))
             stdin=screen.program_fd,
             stdout=screen.program_fd,
             stderr=screen.program_fd,
+            env=os.environ | {"TERM": "xterm"},
             start_new_session=True,
         )
         assert screen.shows("waiting")
@@ -140,7 +141,32 @@ def test_live_line_does_not_block_when_terminal_output_is_suspended() -> None:
         assert screen.written == "note  done\r\n"
 
 
+def test_visible_live_line_does_not_block_when_terminal_output_is_suspended() -> None:
+    clock = Clock()
+    with stderr_on_terminal() as screen:
+        with live_line(waiting_text, clock):
+            assert screen.shows("waiting, 0 s")
+            termios.tcflow(screen.program_fd, termios.TCOOFF)
+            clock.now = 2
+            time.sleep(0.3)
+        termios.tcflow(screen.program_fd, termios.TCOON)
+
+        assert "2 s" not in screen.written
+
+
+def test_interrupt_erases_the_live_line_and_the_cursor_is_never_hidden() -> None:
+    with stderr_on_terminal() as screen:
+        with suppress(KeyboardInterrupt), live_line(waiting_text, Clock()):
+            assert screen.shows("waiting, 0 s")
+            raise KeyboardInterrupt
+        present_note("interrupted")
+
+        assert screen.shows("note  interrupted")
+        assert HIDE_CURSOR not in screen.written
+
+
 def test_live_line_raises_no_error_when_the_terminal_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TERM", "xterm")
     master_fd, slave_fd = os.openpty()
     with os.fdopen(slave_fd, "w") as file:
         monkeypatch.setattr(sys, "stderr", outlet(file, result=False))

@@ -10,8 +10,9 @@ import shutil
 import signal
 import subprocess
 import sys
+import termios
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -24,6 +25,8 @@ from tests.support.report_output import present
 from tests.support.run_with_progress import UNDISTURBED_OUTCOME, run_rollback_with_progress
 from tests.support.scenarios.snapshots_rollback_guest import RUN
 from tests.support.sweep_sampling import sample_kill_points
+from tests.support.terminal import render_screen
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
 FULL = "error: cannot write the output: No space left on device"
@@ -156,6 +159,45 @@ def test_run_completes_while_its_output_reader_is_stalled(tmp_path: Path) -> Non
         assert run.wait(30) == 0
     assert output.startswith(f"run {RUN} started\n")
     assert ": verify that VM 100 is running" in output.splitlines()[-1]
+
+
+def suspend_output(terminal: int) -> None:
+    termios.tcflow(terminal, termios.TCOOFF)
+
+
+def fill_buffer(terminal: int) -> None:
+    os.set_blocking(terminal, False)
+    with suppress(BlockingIOError):
+        while True:
+            os.write(terminal, b"\r" * 64)
+    os.set_blocking(terminal, True)
+
+
+@pytest.mark.clocked
+@pytest.mark.parametrize("stall", [suspend_output, fill_buffer])
+def test_run_completes_while_its_terminal_is_stalled(tmp_path: Path, stall: Callable[[int], None]) -> None:
+    journal = tmp_path / "stage" / "machine-one" / RUN / "journal"
+    reader, terminal = os.openpty()
+    stall(terminal)
+    argv = [sys.executable, "-m", "tests.support.run_with_progress", str(tmp_path)]
+    variables = os.environ | {"TERM": "xterm", "COLUMNS": "80"}
+    run = subprocess.Popen(argv, cwd=ROOT, env=variables, stdout=subprocess.DEVNULL, stderr=terminal)
+    try:
+        wait_until(lambda: journal.exists() and '"step":"","phase":"done"' in journal.read_text(), seconds=60)
+    finally:
+        termios.tcflow(terminal, termios.TCOON)
+        os.close(terminal)
+        output = b""
+        with suppress(OSError):
+            while data := os.read(reader, 65536):
+                output += data
+        os.close(reader)
+
+    assert run.wait(30) == 0
+    first, *steps = render_screen(output.decode())
+    assert first == f"run {RUN} started"
+    assert [line.partition("/")[0] for line in steps] == [f"[{number}" for number in range(1, len(steps) + 1)]
+    assert ": verify that VM 100 is running" in steps[-1]
 
 
 @pytest.mark.clocked

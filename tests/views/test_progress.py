@@ -6,12 +6,13 @@ import io
 import re
 import sys
 import time
+from contextlib import suppress
 
 import pytest
 
 from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.views.progress import progress
-from tests.support.terminal import render_screen
+from tests.support.terminal import HIDE_CURSOR, render_screen
 
 TITLE = "disarm HA: guests run on, nothing is fenced or recovered, and so on"
 
@@ -78,6 +79,25 @@ def test_spinner_of_two_lines_erases_no_result_of_a_parallel_step(monkeypatch: p
             emit(RunEvent("step", "r", "now", f"stop/{number}", f"stop VM 10{number}", "done", number=number, count=6))
 
     assert render_screen(terminal.getvalue()) == ["run r started", "[2/6] done: stop VM 102", "[3/6] done: stop VM 103"]
+
+
+@pytest.mark.parametrize("count", [6, 100])
+def test_interrupt_removes_the_spinner_or_bar_and_the_cursor_is_never_hidden(
+    monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    terminal = Terminal()
+    monkeypatch.setattr(sys, "stderr", terminal)
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("TERM", "xterm")
+
+    with suppress(KeyboardInterrupt), progress(as_json=False) as emit:
+        for run in ("first", "second"):
+            emit(RunEvent("begun", run, "now", count=count))
+            emit(waiting(TITLE, "HA is disarming"))
+        raise KeyboardInterrupt
+
+    assert [line.split()[:2] for line in render_screen(terminal.getvalue())] == [["run", "first"], ["run", "second"]]
+    assert HIDE_CURSOR not in terminal.getvalue()
 
 
 @pytest.mark.parametrize(
