@@ -68,11 +68,10 @@ def _run_destroys_data(view: ReplicationView, job: str, source: tuple[str, Pool]
 
 def _newest(pool: Pool) -> dict[int, int]:
     """Return the time of the latest replication snapshot of each guest's volumes."""
-    latest: dict[int, int] = {}
-    for dataset, snapshots in pool.snapshots.items():
-        vmid = dataset.rpartition("/")[2].split("-")[1]
-        for snapshot in snapshots:
-            latest[int(vmid)] = max(latest.get(int(vmid), 0), replication_time_of(snapshot.name) or 0)
+    latest = {}
+    for vmid, datasets in pool.guest_disks.items():
+        snapshots = (snapshot for dataset in datasets for snapshot in pool.snapshots.get(dataset, ()))
+        latest[vmid] = max((replication_time_of(snapshot.name) or 0 for snapshot in snapshots), default=0)
     return latest
 
 
