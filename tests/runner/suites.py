@@ -25,6 +25,7 @@ SLOW_DIRECTORIES = (
     *(f"tests/{name}" for name in ("advice", "benchmarks", "installations", "manual_changes", "runner", "unknown")),
     "tests/ageing",
     "tests/journeys",
+    "tests/walk",
 )
 """No test in these directories is quick, so ``make test`` does not import them."""
 
