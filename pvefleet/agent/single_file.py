@@ -29,7 +29,6 @@ LIBRARIES = (
     "markupsafe",
     "mdurl",
     "platformdirs",
-    "python-dateutil",
     "pytimeparse2",
     "pyyaml",
     "rich",

@@ -71,10 +71,16 @@ def _require(data: Any, kind: type) -> Any:
     return data
 
 
+def _is_collection(kind: Any) -> bool:
+    origin: Any = typing.get_origin(kind)
+    return origin in (tuple, frozenset)
+
+
 def _collection(data: Any, kind: Any) -> Any:
     origin, kinds = typing.get_origin(kind), typing.get_args(kind)
     if origin is frozenset or kinds[-1] is Ellipsis:
-        return origin(_CONVERTER.structure(_require(data, list), types.GenericAlias(list, kinds[0])))
+        list_type: Any = types.GenericAlias(list, kinds[0])
+        return origin(_CONVERTER.structure(_require(data, list), list_type))
     if len(_require(data, list)) != len(kinds):
         raise ValueError(f"expected {len(kinds)} values, got {data!r}")
     return tuple(map(_CONVERTER.structure, data, kinds))
@@ -92,5 +98,5 @@ def _record_hook(kind: Any) -> Callable[[Any, Any], Any]:
 _CONVERTER = cattrs.Converter()
 for _scalar in (str, int, float, bool):
     _CONVERTER.register_structure_hook(_scalar, _require)
-_CONVERTER.register_structure_hook_func(lambda kind: typing.get_origin(kind) in (tuple, frozenset), _collection)
+_CONVERTER.register_structure_hook_func(_is_collection, _collection)
 _CONVERTER.register_structure_hook_factory(is_dataclass, _record_hook)

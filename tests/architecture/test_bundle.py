@@ -76,7 +76,6 @@ def test_bundle_contains_no_compiled_files_and_no_ssh_libraries(bundle: Path) ->
         "attrs",
         "cattr",
         "cattrs",
-        "dateutil",
         "invoke",
         "jc",
         "jinja2",

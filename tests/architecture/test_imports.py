@@ -20,8 +20,7 @@ PROJECT_PACKAGES = ("fabfile", "parsers", "pvefleet", "lab", "tasks")
 
 LIBRARIES = {
     "benchmarks": ("tasks",),
-    "cattrs": ("pvefleet.core", "pvefleet.fleet", "pvefleet.engine"),
-    "dateutil": ("pvefleet.core",),
+    "cattrs": ("pvefleet.fleet.toml_records", "pvefleet.engine.codec"),
     "docs": ("tasks",),
     "fabric": ("pvefleet.fleet.ssh", "pvefleet.app.ssh_program", "pvefleet.app.mounted_executor"),
     "invoke": (
@@ -44,7 +43,7 @@ LIBRARIES = {
     "rich": ("pvefleet.views",),
     "testinfra": ("pvefleet.status.acceptance_backend",),
     "tomlkit": ("pvefleet.fleet",),
-    "urllib3": ("pvefleet.fleet", "pvefleet.agent"),
+    "urllib3": ("pvefleet.fleet.http_request",),
     "yaml": ("pvefleet.runbooks",),
 }
 """The modules and packages that may import each library. An unlisted library may not be imported at all.
