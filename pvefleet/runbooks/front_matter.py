@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from typing import Any
@@ -16,10 +15,10 @@ from pvefleet.runbooks.runbook import Parameter, ParameterKind, Piece, RunbookEr
 _FRONT_MATTER = re.compile(r"\s*(\+\+\+|---)[ \t]*\n(.*?)^\1[ \t]*$", re.DOTALL | re.MULTILINE)
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
 _SYNONYMS = {"when": "symptoms", "touches": "impact", "takes": "duration"}
-_KEYS_OF_0_2 = (*_SYNONYMS, "for", "next", "fits", "unless", "causes", "parameters")
-_KEYS = (*_KEYS_OF_0_2, *_SYNONYMS.values(), "prerequisites", "values", "rebuilds", "translates")
-_MAX_DEPTH = 4
-_YAML_ALIAS = "an anchor or alias (& or *) is not supported"
+_KEYS = (
+    *(*_SYNONYMS.values(), *_SYNONYMS, "prerequisites", "parameters", "values"),
+    *("fits", "unless", "causes", "for", "rebuilds", "next", "translates"),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,11 +28,6 @@ class FrontMatter:
     file: str
     source: str
     table: Mapping[str, Any]
-
-    @property
-    def is_of_0_2(self) -> bool:
-        """Whether release 0.2.0 accepted this front matter."""
-        return self.source.lstrip().startswith("+++") and self.table.keys() <= set(_KEYS_OF_0_2)
 
     def text(self, key: str, *, required: bool = False) -> Piece:
         """Return the text of *key*, or of its synonym."""
@@ -48,9 +42,10 @@ class FrontMatter:
 
     def flag(self, key: str) -> bool:
         """Return the Boolean value of *key*, which defaults to false."""
-        if not isinstance(value := self.table.get(key, False), bool):
+        value = str(self.table.get(key, False)).lower()
+        if value not in ("true", "false"):
             raise self._error(key, "expected true or false")
-        return value
+        return value == "true"
 
     def texts(self, key: str) -> tuple[str, ...]:
         """Return the list of texts of *key*."""
@@ -113,7 +108,14 @@ def parse_front_matter(text: str, file: str) -> FrontMatter:
         message = "a runbook must start with front matter: TOML between two lines of +++, or YAML between two of ---"
         raise RunbookError(file, 1, message)
     content = "\n" * text.count("\n", 0, match.start(2)) + match[2]
-    front = FrontMatter(file, text[: match.end()], _toml(file, content) if match[1] == "+++" else _yaml(file, content))
+    if match[1] == "+++":
+        table = _toml(file, content)
+    else:
+        # No included runbook has YAML, so most commands need not import PyYAML.
+        from pvefleet.runbooks.yaml_front_matter import parse_yaml
+
+        table = parse_yaml(file, content)
+    front = FrontMatter(file, text[: match.end()], table)
     front._reject_unknown_keys(*_KEYS)
     return front
 
@@ -135,43 +137,3 @@ def _toml(file: str, content: str) -> dict[str, Any]:
         raise RunbookError(
             file, int(line[1]) if line else 1, f"the front matter is not valid TOML: {reason}"
         ) from error
-
-
-def _yaml(file: str, content: str) -> dict[str, Any]:
-    """Parse YAML. Every scalar stays text, so that ``no`` and ``10:30`` mean what they say."""
-    from invoke import util
-
-    yaml: Any = util.yaml  # type: ignore[attr-defined]
-    with suppress(RunbookError):
-        return _toml(file, content)
-    try:
-        for event in yaml.parse(content, yaml.BaseLoader):
-            if event_line := getattr(event, "anchor", None) and event.start_mark.line + 1:
-                raise RunbookError(file, event_line, f"the front matter is not valid YAML: {_YAML_ALIAS}")
-        table = _from_yaml(file, yaml.compose(content, yaml.BaseLoader), 0)
-    except (yaml.YAMLError, RecursionError) as error:
-        mark, problem = getattr(error, "problem_mark", None), getattr(error, "problem", "invalid text")
-        line = mark.line if mark else 0
-        if re.search(r"(?::|^\s*-)\s+\{[{%]", "".join(content.split("\n")[line : line + 1])):
-            problem = 'a value that begins with a template needs quotes: "{{ ... }}"'
-        raise RunbookError(file, line + 1, f"the front matter is not valid YAML: {problem}") from error
-    if not isinstance(table, dict):
-        raise RunbookError(file, 1, "the front matter must consist of lines of the form KEY: VALUE")
-    return table
-
-
-def _from_yaml(file: str, node: Any, depth: int) -> Any:
-    if node.id == "scalar":
-        return node.value.strip()
-    if depth > _MAX_DEPTH:
-        raise RunbookError(file, node.start_mark.line + 1, "the front matter is nested too deeply")
-    if node.id == "sequence":
-        return [_from_yaml(file, item, depth + 1) for item in node.value]
-    table = {}
-    for key, value in node.value:
-        if key.id != "scalar":
-            raise RunbookError(file, key.start_mark.line + 1, 'in YAML, a template needs quotes: "{{ ... }}"')
-        if key.value in table:
-            raise RunbookError(file, key.start_mark.line + 1, f"{key.value}: this key occurs twice")
-        table[key.value] = _from_yaml(file, value, depth + 1)
-    return table

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
+from itertools import chain
 from typing import Any
 
 from markdown_it import MarkdownIt
@@ -12,11 +13,10 @@ from markdown_it.tree import SyntaxTreeNode
 from pvefleet.core.inventory import MAX_TIMEOUT_SECONDS
 from pvefleet.runbooks.checks import CHECK
 from pvefleet.runbooks.command_blocks import block_kind
-from pvefleet.runbooks.conditions import CONDITION_NAMES
 from pvefleet.runbooks.front_matter import parse_front_matter
+from pvefleet.runbooks.old_dialect import refuse_changed_meaning
 from pvefleet.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.runbooks.step_parts import CONDITION_CALL, MANUAL, Part, PartReader, inline, line_of
-from pvefleet.runbooks.templates import names_in_expression
 
 _REPEATABLE = {
     "prose": "prose",
@@ -30,7 +30,6 @@ _COMMANDS = ("pvefleet", "native", MANUAL)
 _MAX_NESTING = 19
 """markdown-it silently drops the content below this level. A list takes two levels."""
 _EXPRESSION = re.compile(r"(?:not )?[a-z_][\w.]*(?:$| (?:and|or|in|if|is) | ?[|(\[=!<>])")
-_VALUES_OF_0_2 = ("cluster", "nodes", "guests", "jobs", "links", "votes", "qdevice", "ceph", "release", "through")
 _NATIVE_NOT_RUN = (
     "these native commands are not run, because the step has pvefleet commands. Move them to a step of their own, "
     f"or mark the block as ```console {MANUAL} if they are the equivalent for the printed page"
@@ -44,15 +43,12 @@ def parse_runbook(text: str, *, name: str, language: str, file: str) -> Runbook:
     front = parse_front_matter(text, file)
     # Replace the front matter with blank lines to preserve the line numbers.
     sections = _sections(file, "\n" * front.source.count("\n") + text[len(front.source) :])
-    reader = PartReader(file, front.is_of_0_2)
+    reader = PartReader(file)
     parts = [[part for block in blocks[1:] for part in reader.parts(block)] for blocks in sections]
-    parameters = tuple(front.parameters())
-    names = {*_VALUES_OF_0_2, *CONDITION_NAMES, *(parameter.name for parameter in parameters)}
-    head, *steps = (
-        _step(reader, blocks[0], its_parts, names) for blocks, its_parts in zip(sections, parts, strict=True)
-    )
+    head, *steps = (_step(reader, blocks[0], its_parts) for blocks, its_parts in zip(sections, parts, strict=True))
     if head != WrittenStep(head.title, head.prose, lab=head.lab):
         raise RunbookError(file, head.title.line, "commands and conditions must be inside a step (## …)")
+    refuse_changed_meaning(front, chain(*sections), chain(*parts), steps)
     return Runbook(
         name=name,
         language=language,
@@ -63,7 +59,7 @@ def parse_runbook(text: str, *, name: str, language: str, file: str) -> Runbook:
         takes=front.text("takes", required=True).text,
         intro=head.prose,
         steps=tuple(steps),
-        parameters=parameters,
+        parameters=tuple(front.parameters()),
         values=tuple(front.values()),
         prerequisites=front.pieces("prerequisites"),
         fits=front.texts("fits"),
@@ -75,7 +71,6 @@ def parse_runbook(text: str, *, name: str, language: str, file: str) -> Runbook:
         then=front.text("next"),
         lab=head.lab,
         ignored=tuple(f"{file}: line {line}: {problem}" for line, problem in sorted(reader.ignored)),
-        is_of_0_2=reader.is_of_0_2,
     )
 
 
@@ -93,17 +88,13 @@ def _sections(file: str, body: str) -> list[list[SyntaxTreeNode]]:
     return [blocks[at:end] for at, end in zip(headings, [*headings[1:], None], strict=True)]
 
 
-def _step(reader: PartReader, heading: SyntaxTreeNode, parts: Sequence[Part], names: Collection[str]) -> WrittenStep:
+def _step(reader: PartReader, heading: SyntaxTreeNode, parts: Sequence[Part]) -> WrittenStep:
     fields: dict[str, Any] = {"prose": ()}
     taken = {part.key for part in parts if not part.displayed}
-    loop_names = (part.piece.text.partition(" ")[0] for part in parts if part.key == "each" and not part.displayed)
-    names = {*names, *loop_names}
     for part in parts:
         key, piece = "native" if part.key == MANUAL else part.key, part.piece
         if part.displayed:
-            problem = _why_only_displayed(part, taken, in_step=heading.tag == "h2", is_of_0_2=reader.is_of_0_2)
-            if problem is None and reader.is_of_0_2:
-                problem = _why_not_evaluable(piece.text, names)
+            problem = _why_only_displayed(part, taken, in_step=heading.tag == "h2")
             if problem is not None:
                 reader.ignored += [(piece.line, f"{key} is only displayed: {problem}")] if problem else []
                 key, piece = "prose", Piece(part.displayed, piece.line)
@@ -134,10 +125,10 @@ def _step(reader: PartReader, heading: SyntaxTreeNode, parts: Sequence[Part], na
     return step
 
 
-def _why_only_displayed(part: Part, taken: set[str], *, in_step: bool, is_of_0_2: bool) -> str | None:
+def _why_only_displayed(part: Part, taken: set[str], *, in_step: bool) -> str | None:
     """Return why an item in an informal notation cannot take effect, or None if it can.
 
-    The reason is empty for ordinary prose. Release 0.2.0 displayed these items, so none of them may invalidate a file.
+    The reason is empty for ordinary prose.
     """
     key, value = part.key, part.piece.text
     is_duplicate = key in taken and key not in _REPEATABLE
@@ -159,20 +150,7 @@ def _why_only_displayed(part: Part, taken: set[str], *, in_step: bool, is_of_0_2
     }
     if not is_valid.get(key, True):
         return "the step has an sh block" if key == "human" else "its value is not valid. Correct or reword it"
-    # Only guards may change what such a file does. No command of the file may start to run, or run more often.
-    if is_of_0_2 and (key == "each" or (key in ("if", "after") and not (is_built_in or value == "previous"))):
-        return f"write it as a plain list item, - {key}: …"
     return None
-
-
-def _why_not_evaluable(value: str, names: Collection[str]) -> str | None:
-    """Return why a built-in condition that release 0.2.0 only displayed would now be an error, or None."""
-    if not CONDITION_CALL.fullmatch(value):
-        return None
-    used = names_in_expression(value)
-    if used is None:
-        return "its value is not valid. Correct or reword it"
-    return next((f"{name} is not a template value" for name in sorted(used) if name not in names), None)
 
 
 def _is_timeout(text: str) -> bool:

@@ -56,7 +56,7 @@ def start_run(
     require_all_parameters(context.runbook, resolved)
     report = context.report(resolved)
     filled, names = report.runbook, [node.name for node in fleet.nodes]
-    for mistake in () if context.runbook.is_of_0_2 else context.runbook.ignored:
+    for mistake in context.runbook.ignored:
         raise UsageError(mistake, hint="no step was run")
     for mistake in command_errors(filled, commands.parse, names):
         raise UsageError(f"{context.runbook.file}: {mistake}", hint="no step was run")

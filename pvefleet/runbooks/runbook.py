@@ -117,8 +117,7 @@ class Runbook:
         lab: the lines that inject the runbook's fault into a lab.
         own: True for a user's file, False for a shipped runbook.
         values: the named values, each with its expression. An expression may use the names before it.
-        ignored: an error for each text that looks like a command or an item but has no effect.
-        is_of_0_2: whether release 0.2.0 accepted the file. If so, it still runs in spite of *ignored*.
+        ignored: an error for each text that looks like a command or an item but has no effect. It prevents a run.
         rebuilds: whether the runbook reinstalls all nodes, so that the cluster's fingerprint changes during its run.
         translates: for a file that has only prose, the name of the English runbook.
         translation_file: the path of such a file, once its prose is applied to the English runbook.
@@ -145,7 +144,6 @@ class Runbook:
     values: tuple[tuple[str, Piece], ...] = ()
     prerequisites: tuple[Piece, ...] = ()
     ignored: tuple[str, ...] = ()
-    is_of_0_2: bool = False
     rebuilds: bool = False
     translates: Piece = Piece()
     translation_file: str = ""

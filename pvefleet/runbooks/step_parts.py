@@ -16,16 +16,16 @@ from pvefleet.runbooks.conditions import CONDITION_NAMES
 from pvefleet.runbooks.front_matter import suggestion
 from pvefleet.runbooks.runbook import Piece, RunbookError
 
-ITEMS_OF_0_2 = ("if", "before", "after", "each", "ask", "human", "within")
-ITEMS = (*ITEMS_OF_0_2, "expect", "otherwise")
+CONTROL_ITEMS = ("if", "before", "after", "each", "ask", "human", "within")
+"""The items that change what a run does. ``expect`` and ``otherwise`` are only displayed."""
+ITEMS = (*CONTROL_ITEMS, "expect", "otherwise")
 _PLAIN_ITEMS = (*ITEMS, "premise")
-"""``premise`` is an item only as ``- premise: …``, because earlier releases display its other notations as prose."""
+"""``premise`` is an item only as ``- premise: …``."""
 CONDITION_CALL = re.compile(rf"(?:{'|'.join(CONDITION_NAMES)})\(.*")
-_PLAIN_ITEM = re.compile(r"([A-Za-z]+) ?:(?: (.*))?")
+PLAIN_ITEM = re.compile(r"([A-Za-z]+) ?:(?: (.*))?")
 _DECORATED_ITEM = re.compile(r"(?:\[[ xX]\] )?([*_`]*)([A-Za-z]+)(?:\1 ?:| ?:\1) *(.*)")
 _TABLE_RULE = re.compile(r"(?=.*\|)[|: ]*-[-|: ]*")
 _LAB = re.compile(r"<!-- lab\n(.*?)-->\s*", re.DOTALL)
-_FENCES_OF_0_2 = {"sh": "pvefleet", "console": "native"}
 _SHELLS = ("sh", "bash", "shell", "zsh", "console", "shell-session", "sh-session", "terminal")
 MANUAL = "manual"
 """The word after a fence's language that marks native commands as the equivalent of the step's pvefleet commands."""
@@ -38,7 +38,7 @@ _NOT_RUN = "this command is only displayed; put it in a ```console or ```sh bloc
 class Part:
     """A part of a step. *key* is ``prose``, an item's keyword, ``pvefleet``, ``native``, ``manual``, ``lab`` or ``h3``.
 
-    *displayed* is set for an item that release 0.2.0 displayed as this prose.
+    *displayed* is set for an item in an informal notation: the prose to show if the item cannot take effect.
     """
 
     key: str
@@ -51,12 +51,10 @@ class PartReader:
     """Reads the blocks of one file.
 
     Attributes:
-        is_of_0_2: whether release 0.2.0 accepted everything that has been read.
         ignored: the text that looks like a command or an item but has no effect, as (line, explanation).
     """
 
     file: str
-    is_of_0_2: bool
     ignored: list[tuple[int, str]] = field(default_factory=list)
 
     def parts(self, block: SyntaxTreeNode, prefix: str = "") -> Iterator[Part]:
@@ -79,15 +77,14 @@ class PartReader:
     def _plain_item(self, item: SyntaxTreeNode) -> Part | None:
         """Return a list item of the form ``- keyword: value``, or None."""
         first = item.children[0] if item.children else None
-        match = _PLAIN_ITEM.fullmatch(inline(first)) if first and first.type == "paragraph" else None
-        if first is None or match is None or not (match[1].islower() or match[1].lower() in ITEMS_OF_0_2):
+        match = PLAIN_ITEM.fullmatch(inline(first)) if first and first.type == "paragraph" else None
+        if first is None or match is None or not (match[1].islower() or match[1].lower() in CONTROL_ITEMS):
             return None
         keyword, line = match[1].lower(), line_of(item)
         if keyword not in _PLAIN_ITEMS:
             raise RunbookError(self.file, line, f"unknown step item {keyword}{suggestion(keyword, _PLAIN_ITEMS)}")
         if not match[2]:
             raise RunbookError(self.file, line, f"step item {keyword} has no value")
-        self.is_of_0_2 &= match[1] in ITEMS_OF_0_2
         for number, text in enumerate(_lines(first)[1:], line + 1):
             if other := _keyword(text):
                 self.ignored.append((number, f"{other} continues the {keyword} item above; start the line with a dash"))
@@ -103,7 +100,7 @@ class PartReader:
         pieces: list[Piece] = []
         for at, text in enumerate(lines):
             is_inside_tags = bool(pieces) and _has_open_tag(pieces[-1].text)
-            if is_inside_tags and _keyword(text) in ITEMS_OF_0_2:
+            if is_inside_tags and _keyword(text) in CONTROL_ITEMS:
                 self.ignored.append((first + at, f"{_keyword(text)} is only displayed: it is inside {{% … %}}"))
             if is_inside_tags or (pieces and not _keyword(text)):
                 pieces[-1] = Piece(f"{pieces[-1].text} {text}", pieces[-1].line)
@@ -129,11 +126,10 @@ class PartReader:
         if language not in _SHELLS or words not in ([], [MANUAL]):
             message = "mark this code block as ```sh (pvefleet commands), ```console (native commands) or ```text"
             raise RunbookError(self.file, line, message)
-        self.is_of_0_2 &= info in _FENCES_OF_0_2
         piece = command_blocks.normalized(self.file, Piece(block.content, line + 1))
         for number in command_blocks.commented_commands(piece):
             self.ignored.append((number, "a line that starts with # is a comment; to run it, write NODE# COMMAND"))
-        kind = command_blocks.block_kind(block.content) or _FENCES_OF_0_2.get(language, "pvefleet")
+        kind = command_blocks.block_kind(block.content) or ("native" if language == "console" else "pvefleet")
         yield Part(MANUAL if words else kind, piece)
 
     def _html(self, block: SyntaxTreeNode) -> Iterator[Part]:
@@ -191,4 +187,4 @@ def _has_open_tag(text: str) -> bool:
 
 def _is_misspelled_item(word: str, value: str) -> bool:
     is_condition = CONDITION_CALL.fullmatch(value) or CHECK.fullmatch(value)
-    return bool(is_condition or get_close_matches(word.lower(), ITEMS_OF_0_2, 1, 0.8))
+    return bool(is_condition or get_close_matches(word.lower(), CONTROL_ITEMS, 1, 0.8))

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Any
 
-from jinja2 import StrictUndefined, TemplateError, TemplateSyntaxError, nodes
+from jinja2 import StrictUndefined, TemplateError, TemplateSyntaxError
 
 from pvefleet.core.formatting import one_line
 from pvefleet.runbooks import shell_quoting, template_limits
@@ -74,14 +74,6 @@ def _template(form: str, text: str) -> Any:
 @cache
 def _expression(text: str) -> Any:
     return _environment("plain").compile_expression(text, undefined_to_none=False)
-
-
-def names_in_expression(text: str) -> set[str] | None:
-    """Return the names that an expression uses, or None if it is not a valid expression."""
-    try:
-        return {name.name for name in _environment("plain").parse(f"{{{{ {text} }}}}").find_all(nodes.Name)}
-    except (TemplateError, RecursionError):
-        return None
 
 
 def lines_with_quoted_values(piece: Piece) -> list[int]:

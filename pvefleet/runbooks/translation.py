@@ -86,13 +86,8 @@ class _Translator:
             intro=self._prose(original.intro, translation.intro),
             steps=tuple(self._steps()),
         )
-        ignored = (*translation.ignored, *self.ignored)
-        return replace(
-            translated,
-            translation_gaps=tuple(self.gaps),
-            ignored=(*original.ignored, *ignored),
-            is_of_0_2=original.is_of_0_2 and not ignored,
-        )
+        ignored = (*original.ignored, *translation.ignored, *self.ignored)
+        return replace(translated, translation_gaps=tuple(self.gaps), ignored=ignored)
 
     def _prerequisites(self) -> tuple[Piece, ...]:
         original, translated = self.original.prerequisites, self.translation.prerequisites

@@ -97,14 +97,32 @@ def test_runbook_ask_and_before_items_take_effect_in_any_markdown_style_and_lett
     assert (step.ask, [condition.words for condition in step.before]) == ("Go on?", ["pve01 has quorum"])
 
 
-@pytest.mark.parametrize("item", [f"- **after:** {TOUCH}", f"- **if:** {TOUCH}", "- **each:** one in nodes"])
-def test_bold_step_items_stay_prose_in_a_runbook_written_for_release_0_2(item: str) -> None:
-    old, new = parse_test_runbook(f"## a\n{item}\n{RESTART}"), parse_test_runbook(f"## a\n{item}\n{RESTART}", NEW)
+@pytest.mark.parametrize(("key", "value"), [("after", TOUCH), ("if", TOUCH), ("if", "ceph"), ("each", "n in nodes")])
+@pytest.mark.parametrize("form", ["- **{}:** {}", "{}: {}"])
+def test_item_that_was_prose_in_release_0_2_is_refused_with_its_correction(form: str, key: str, value: str) -> None:
+    with pytest.raises(RunbookError, match=rf"own.md: line 8: .* plain list item: - {key}: {value}$"):
+        parse_test_runbook(f"## a\n{form.format(key, value)}\n{RESTART}")
 
-    (step,) = fill_test_runbook(old).steps
-    assert (step.prose, step.after, step.when, old.is_of_0_2) == ((item,), (), (), True)
-    assert "line 8" in old.ignored[0]
-    assert (new.ignored, new.steps[0].prose, new.is_of_0_2) == ((), (), False)
+
+@pytest.mark.parametrize(
+    ("front", "rest"),
+    [
+        (NEW, RESTART),
+        ("", RESTART.replace("console", "bash")),
+        ("", f"- expect: No output.\n{RESTART}"),
+        ("", f"- Ask: Go on?\n{RESTART}"),
+    ],
+)
+def test_bold_check_takes_effect_in_a_runbook_with_any_newer_notation(front: str, rest: str) -> None:
+    step = only_step(f"- **after:** {TOUCH}\n{rest}", front)
+
+    assert [condition.words for condition in step.after] == ["marked"]
+
+
+@pytest.mark.parametrize("value", ["quorum(pve01)", "quorum(nodes) must hold"])
+def test_bold_condition_that_cannot_be_evaluated_is_an_error(value: str) -> None:
+    with pytest.raises(RunbookError, match="line 8: "):
+        only_step(f"- **Before:** {value}\n")
 
 
 @pytest.mark.parametrize(
@@ -112,8 +130,6 @@ def test_bold_step_items_stay_prose_in_a_runbook_written_for_release_0_2(item: s
     [
         ("- **Before:** make sure that nobody is logged in\n", 8),
         ("- **Before:** look at the log: `journalctl -b`\n", 8),
-        ("- **Before:** quorum(pve01)\n", 8),
-        ("- **Before:** quorum(nodes) must hold\n", 8),
         ("{% if ceph %}Ceph is installed.\nAsk: is it healthy?{% endif %}\n", 9),
         ("- **befor:** quorum(nodes)\n", 8),
         ("- Precondition: quorum(nodes)\n", 8),
@@ -130,15 +146,14 @@ def test_bold_step_items_stay_prose_in_a_runbook_written_for_release_0_2(item: s
         (f"{RESTART}### Next\n- ask: Go on?\n", 11),
     ],
 )
-def test_runbook_text_without_effect_is_reported_but_a_release_0_2_file_still_renders(body: str, line: int) -> None:
+def test_runbook_text_without_effect_is_reported_but_the_file_still_renders(body: str, line: int) -> None:
     runbook = parse_test_runbook(f"## a\n{body}")
 
     assert [error.split(": ")[1] for error in runbook.ignored] == [f"line {line}"]
-    assert runbook.is_of_0_2
     assert fill_test_runbook(runbook).steps
 
 
-def test_bold_precondition_in_a_release_0_2_runbook_can_use_parameters_and_loop_variables() -> None:
+def test_bold_precondition_can_use_parameters_and_loop_variables() -> None:
     front = '[parameters.node]\nis = "node"\nabout = "x"\n'
 
     step = only_step("- each: other in nodes[:1]\n- **Before:** member(node, other)\n", front, node="pve03")
@@ -183,20 +198,36 @@ def test_yaml_front_matter_of_a_runbook_keeps_scalars_as_literal_text() -> None:
     assert runbook.steps[0].title == "Check pve01, pve03 and pve01, pve03"
 
 
-def test_runbook_front_matter_between_yaml_delimiters_may_be_toml() -> None:
-    assert parse('---\nwhen = "a"\ntouches = "b"\ntakes = "c"\n---\n# Title\n## Step\n').when == "a"
+@pytest.mark.parametrize(("value", "expected"), [("true", True), ("True", True), ("false", False)])
+def test_yaml_front_matter_can_set_a_flag(value: str, expected: bool) -> None:
+    assert parse(YAML.replace("fits:", f"rebuilds: {value}\nfits:")).rebuilds is expected
+
+
+def test_block_scalar_in_yaml_front_matter_has_no_final_newline() -> None:
+    assert parse(YAML.replace("symptoms: no", "symptoms: >\n  A slow\n  node.")).when == "A slow node."
+
+
+def test_toml_between_yaml_delimiters_is_refused_with_the_correct_delimiter() -> None:
+    with pytest.raises(RunbookError, match=r"own\.md: line 1: .* TOML belongs between lines of \+\+\+"):
+        parse('---\nwhen = "a"\ntouches = "b"\ntakes = "c"\n---\n# Title\n## Step\n')
 
 
 @pytest.mark.parametrize(
     ("line", "error"),
     [
-        ("impact: again", "line 5: impact: this key occurs twice"),
+        ("impact: again", "line 5: the front matter is not valid YAML: the key impact occurs twice"),
+        ("unless: {a: b, a: c}", "line 5: .* the key a occurs twice"),
         ("when: now", "symptoms: this key means the same as when"),
-        ("next: {{ node }}", "line 5: in YAML, a template needs quotes"),
-        ("unless: {{ cluster }} is slow", "line 5: the front matter is not valid YAML: a value that begins with a"),
+        ("rebuilds: yes", "line 5: rebuilds: expected true or false"),
+        ("next: {{ node }}", "line 5: .* Quote a value that starts with {"),
+        ("unless: {{ cluster }} is slow", "line 5: .* Quote a value that starts with {"),
         ("unless: &a [*a]", "line 5: the front matter is not valid YAML: an anchor"),
+        ("unless: *a", "line 5: the front matter is not valid YAML: an anchor"),
         ("unless: [a", "the front matter is not valid YAML"),
-        ("unless: " + "[" * 9 + "]" * 9, "nested too deeply"),
+        ("next: \a", "line 5: .* special characters are not allowed"),
+        ('next: "\\UFFFFFFFF"', "an escape sequence is out of range"),
+        ("unless: " + "[" * 9 + "]" * 9, "line 5: unless: expected a list of quoted strings"),
+        pytest.param("unless:\n" + "- " * 5000, "nested too deeply", id="deep"),
     ],
 )
 def test_invalid_yaml_front_matter_of_a_runbook_is_reported_with_its_cause(line: str, error: str) -> None:

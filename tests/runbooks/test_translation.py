@@ -112,11 +112,9 @@ def test_translation_of_a_deleted_step_is_left_out_and_reported(directory: Path)
 
 
 def test_question_that_only_the_translation_asks_blocks_the_run(directory: Path) -> None:
-    english_of_0_2 = ENGLISH.replace('prerequisites = ["A shell."]\n', "")
+    runbook = translated(directory, ENGLISH, FRENCH + "- ask: Vraiment ?\n")
 
-    runbook = translated(directory, english_of_0_2, FRENCH + "- ask: Vraiment ?\n")
-
-    assert (["has no ask item" in error for error in runbook.ignored], runbook.is_of_0_2) == ([True], False)
+    assert ["has no ask item" in error for error in runbook.ignored] == [True]
 
 
 @pytest.mark.parametrize(

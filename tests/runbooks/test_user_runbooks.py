@@ -107,6 +107,15 @@ def test_failed_first_precondition_of_a_user_runbook_refuses_the_run_after_confi
     assert len(site.tests) == 1
 
 
+def test_user_runbook_with_an_item_that_has_no_effect_does_not_run(site: Site) -> None:
+    site.file.write_text(f"{RUNBOOK}\n- **Before:** make sure that nobody is logged in\n")
+
+    with pytest.raises(UsageError, match=r"lost-node\.md: line 14: before is only displayed: .* Correct or reword it"):
+        site.run(yes=True)
+
+    assert site.tests == []
+
+
 def give_to_another_user(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     if os.geteuid() == 0:
         os.chown(path, 65534, -1)
