@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
@@ -60,11 +59,13 @@ def console(out: TextIO, width: int | None = None, *, wide: bool = False) -> Scr
     """Return a console on *out* that uses color only on a terminal and never interprets markup.
 
     Its width is *width*, else ``COLUMNS``, else the terminal's width. With *wide*, tables show all columns.
+
+    This reads a private attribute: rich has no public way to report whether its width came from ``COLUMNS``, and views
+    may not read the process's environment.
     """
     options = {"highlight": False, "markup": False, "emoji": False, "soft_wrap": False}
     screen = Screen(wide=wide, width=width, file=out, theme=_THEME, **options)
-    # rich reads COLUMNS from the process's environment, but does not report whether its width came from there.
-    if width is None and not screen.is_terminal and "COLUMNS" not in os.environ:  # noqa: TID251
+    if width is None and not screen.is_terminal and "COLUMNS" not in screen._environ:
         screen.width = _PIPED_WIDTH
     return screen
 
