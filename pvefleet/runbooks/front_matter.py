@@ -127,8 +127,8 @@ def suggestion(word: str, known: tuple[str, ...]) -> str:
 
 
 def _toml(file: str, content: str) -> dict[str, Any]:
-    if overlong_key(content) is not None:
-        raise RunbookError(file, 1, "the front matter has a key with too many parts")
+    if key := overlong_key(content):
+        raise RunbookError(file, content.count("\n", 0, key.start()) + 1, "this key has too many parts")
     try:
         return tomllib.loads(content)
     except (ValueError, RecursionError) as error:
