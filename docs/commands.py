@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from invoke.parser.argument import Argument
+from invoke.parser.context import to_flag
 
 from fabfile import ns
 from pvefleet.app.task_definition import usage_line
@@ -68,7 +69,7 @@ def _options(name: str) -> list[tuple[str, str]]:
 
 def _typed(option: Argument) -> str:
     value = "" if option.kind is bool else " …"
-    return ", ".join(f"`--{name}{value}`" for name in option.names)
+    return ", ".join(f"`{to_flag(name)}{value}`" for name in option.names)
 
 
 def _table(rows: Sequence[tuple[str, str]]) -> Iterator[str]:
