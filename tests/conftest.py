@@ -35,7 +35,12 @@ time.tzset()
 # These modules contain assertions, whose failure messages must show the compared values.
 pytest.register_assert_rewrite("tests.lab.pve.captures", "tests.support")
 
-pytest_plugins = ["tests.runner.plugin", "tests.support.real_time", "tests.support.advice_rules.plugin"]
+pytest_plugins = [
+    "tests.runner.plugin",
+    "tests.support.real_time",
+    "tests.support.advice_rules.plugin",
+    "tests.support.recorded_results",
+]
 
 IN_CI = bool(os.environ.get("CI"))
 
