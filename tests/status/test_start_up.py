@@ -106,6 +106,7 @@ def test_replay_imports_only_the_sections_that_a_live_status_reads(live: dict[st
         "pvefleet.facts.changes.items",
         "pvefleet.facts.replay",
         "pvefleet.facts.replay.file_limits",
+        "pvefleet.facts.replay.older_outputs",
         "pvefleet.facts.replay.recording",
         "pvefleet.facts.replay.redaction",
     }
