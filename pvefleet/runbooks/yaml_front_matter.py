@@ -13,7 +13,7 @@ _ADVICE = "Quote a value that starts with {, * or &, or that contains a colon. T
 
 
 class _Loader(yaml.BaseLoader):
-    """PyYAML drops the first of two equal keys, and its aliases let a file of 100 kB stand for 500 MB of text."""
+    """PyYAML drops the first of two equal keys, and its aliases let a file of 100 kB stand for 800 MB of text."""
 
     def get_event(self) -> Any:
         event = super().get_event()  # type: ignore[no-untyped-call]
@@ -31,7 +31,7 @@ class _Loader(yaml.BaseLoader):
             seen.add(name)
         return table
 
-    def construct_scalar(self, node: yaml.ScalarNode | yaml.MappingNode) -> str:
+    def construct_scalar(self, node: Any) -> str:
         return super().construct_scalar(node).strip()
 
 
