@@ -27,7 +27,6 @@ LIBRARIES = {
         "pvefleet.fleet.ssh",
         "pvefleet.app",
         "pvefleet.api",
-        "pvefleet.runbooks.front_matter",  # for its copy of PyYAML, which is pure Python and so runs on a node
         "pvefleet.__main__",
         "fabfile.__init__",
         "lab.cli",

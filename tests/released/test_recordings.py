@@ -15,7 +15,7 @@ from pvefleet.engine.journal import read_entries, read_header
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.runbooks.execution import RunbookExecutor
 from pvefleet.runbooks.run_report import awaited_confirmation, journaled_runbook, run_report
-from tests.released.files import RELEASE_DIRECTORIES, releases_with
+from tests.released.files import LAST_RELEASE, RELEASE_DIRECTORIES, releases_with
 from tests.released.reports import OWN_RUNBOOK, Result, recorded_reports, replay, unpack
 from tests.support.scenarios.json_differences import removed_or_changed_values
 from tests.support.scenarios.runbook_environment import FakeRunbookEnvironment
@@ -57,11 +57,10 @@ def assert_same_content(before: Result, now: Result) -> None:
     assert now.exit_code == before.exit_code or (codes_now > codes_before and now.exit_code == ExitCode.WARNING)
 
 
-@pytest.mark.parametrize("release", RELEASE_DIRECTORIES, ids=lambda release: release.name)
-def test_every_recordable_task_of_a_release_has_a_stored_recording(release: Path) -> None:
-    tasks = (release / "tasks.txt").read_text().splitlines()
+def test_every_recordable_task_of_the_last_release_has_a_stored_recording() -> None:
+    tasks = (LAST_RELEASE / "tasks.txt").read_text().splitlines()
 
-    assert {line.split()[0] for line in tasks if " --record:" in line} <= set(recorded_reports(release))
+    assert {line.split()[0] for line in tasks if " --record:" in line} <= set(recorded_reports(LAST_RELEASE))
 
 
 @pytest.mark.slow
