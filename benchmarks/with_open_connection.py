@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.core.node import Node
-from pvefleet.fleet.inventory import load_inventory, select_nodes
+from pvefleet.fleet.inventory import load_inventory
+from pvefleet.fleet.node_selection import select_nodes
 from pvefleet.fleet.ssh.connect import ssh_nodes
 from pvefleet.fleet.ssh.remote_command import prepare_command
 

@@ -16,6 +16,8 @@ def main() -> None:
         content, file = file.read_bytes(), Path(f"/proc/self/fd/{os.memfd_create('pvefleet.pyz')}")
         file.write_bytes(content)
     sys.path[:1] = [str(file / "pvefleet/_bundled"), str(file)]
+    # The archive has no compiled modules. Invoke looks for this one, which would load all of PyYAML for every command.
+    sys.modules["yaml._yaml"] = None  # type: ignore[assignment]
     from pvefleet.__main__ import main_on_node
 
     main_on_node()

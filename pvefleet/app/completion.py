@@ -104,7 +104,8 @@ def _argument_values(typed: TaskTokens, argument: Argument, text: str, environme
 
 def _known_names_for(typed: TaskTokens, name: str, environment: Environment) -> list[str]:
     from pvefleet.fleet.environment import with_node_state
-    from pvefleet.fleet.inventory import load_inventory, select_nodes
+    from pvefleet.fleet.inventory import load_inventory
+    from pvefleet.fleet.node_selection import select_nodes
     from pvefleet.fleet.paths import hosts_toml_in_use, require_hosts_toml
 
     is_directory = name == "to" and typed.task and typed.task.traits.to_names == "directory"

@@ -48,7 +48,7 @@ def fleet_for_task(base: Fleet, task: TaskDefinition, selection: Selection) -> F
 
 def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> Fleet:
     """Return the fleet of the one cluster that *selection* refers to."""
-    from pvefleet.fleet.inventory import select_nodes
+    from pvefleet.fleet.node_selection import select_nodes
 
     assert base.inventory is not None
     inventory, hosts = base.inventory, selection.hosts

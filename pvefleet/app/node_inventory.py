@@ -17,7 +17,6 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.peers import Contact, read_contacts
 from pvefleet.fleet.addresses import SSH_PORT
 from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.local import LocalNode
 from pvefleet.fleet.objectives import with_installed_objectives
 from pvefleet.fleet.paths import hosts_toml_in_use
@@ -35,7 +34,13 @@ def node_inventory(environment: Environment) -> tuple[Inventory, str]:
             hint="run the command as root or with sudo",
         )
     local_node, file = LocalNode(node_name(environment.hostname())), hosts_toml_in_use(environment)
-    inventory = load_inventory(file) if file else inventory_from_corosync(environment)
+    if file:
+        # Most nodes have no hosts.toml, and the single file takes long to import the library that decodes it.
+        from pvefleet.fleet.inventory import load_inventory
+
+        inventory = load_inventory(file)
+    else:
+        inventory = inventory_from_corosync(environment)
     local_entry, peers = _local_entry(inventory, local_node), read_contacts(local_node, environment.nonce())
 
     def with_contact(entry: NodeEntry) -> NodeEntry:

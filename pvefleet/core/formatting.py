@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 from collections.abc import Iterable, Sequence
 
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
@@ -75,3 +76,9 @@ def one_line(text: str) -> str:
 def selector_for(vmids: Iterable[int]) -> str:
     """Return the selector for these VMIDs."""
     return ",".join(map(str, vmids))
+
+
+def suggest_similar(name: str, candidates: Iterable[str]) -> str:
+    """Return ``did you mean NAME?`` for the closest of *candidates*, or an empty string if none is close."""
+    close = difflib.get_close_matches(name, list(candidates), n=1, cutoff=0.6)
+    return f"did you mean {close[0]}?" if close else ""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal
@@ -23,15 +22,15 @@ from pvefleet.core.inventory import (
     PasswordSource,
     SshDestination,
     Standby,
-    matching_nodes,
 )
-from pvefleet.core.node_name import names_in_cluster, unknown_node_hint
+from pvefleet.core.node_name import names_in_cluster
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.addresses import SSH_PORT, check_port, parse_endpoint
 from pvefleet.fleet.hosts_schema import BmcTable, ClusterTable, HostsTable, NodeTable, check_value, decode
+from pvefleet.fleet.node_selection import name_hint
 from pvefleet.fleet.toml_file import read_toml
 from pvefleet.fleet.toml_lines import Keys
-from pvefleet.fleet.toml_records import SchemaError, suggest_similar
+from pvefleet.fleet.toml_records import SchemaError
 
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]*[A-Za-z0-9])?\Z")
 _BMC_TYPES: dict[str, Literal["ipmitool", "redfish"]] = {"ipmitool": "ipmitool", "redfish": "redfish"}
@@ -63,56 +62,6 @@ def load_inventory(path: Path) -> Inventory:
 def build_inventory(path: Path, document: dict[str, Any]) -> Inventory:
     """Return the inventory that *document*, read from *path*, defines. Raise SchemaError for the first error."""
     return _Builder(path, decode(document)).build()
-
-
-def select_nodes(inventory: Inventory, names: Sequence[str], *, guess: bool = True) -> tuple[NodeEntry, ...]:
-    """Return the nodes that *names* refer to, in the order given and without duplicates.
-
-    Args:
-        names: node names as accepted by :func:`~pvefleet.core.inventory.matching_nodes`, and ``@group``. Surrounding
-            whitespace and empty names are ignored.
-        guess: suggest a similar name for an unknown name. This must be False for a command that could take a node down.
-
-    Raises:
-        UsageError: a name is unknown or ambiguous, or all the given names are empty.
-    """
-    nodes = {node.name: node for node in inventory.nodes}
-    groups = dict(inventory.groups)
-    wanted: dict[str, NodeEntry] = {}
-    for name in (given.strip() for given in names):
-        if name.startswith("@"):
-            if name[1:] not in groups:
-                hint = _name_hint(name[1:], groups, "@", guess=guess)
-                raise UsageError(f"group {name} is not defined in {inventory.path}", hint=hint)
-            wanted.update((member, nodes[member]) for member in groups[name[1:]])
-        elif name:
-            found = matching_nodes(name, inventory.nodes)
-            if len(found) > 1:
-                choices = " or ".join(node.name for node in found)
-                raise UsageError(f"{name} matches {len(found)} nodes in {inventory.path}", hint=f"specify {choices}")
-            if not found:
-                hint = _unknown_node_hint(name, nodes, groups, guess=guess)
-                raise UsageError(f"node {name!r} is not defined in {inventory.path}", hint=hint)
-            wanted[found[0].name] = found[0]
-    if names and not wanted:
-        raise UsageError("no node was specified", hint=f"known nodes: {', '.join(nodes)}")
-    return tuple(wanted.values())
-
-
-def _unknown_node_hint(name: str, nodes: Iterable[str], groups: Iterable[str], *, guess: bool) -> str:
-    if name in groups:
-        return f"{name} is a cluster or a group: use @{name}"
-    if "@" in name or ":" in name:
-        return "use a node name from hosts.toml; the user, address and port are configured in that file"
-    return _name_hint(name, nodes, "", guess=guess)
-
-
-def _name_hint(name: str, known: Iterable[str], prefix: str, *, guess: bool = True) -> str:
-    names = [prefix + other for other in known]
-    if not names:
-        return "hosts.toml does not define any"
-    nearest = suggest_similar(prefix + name, names) if guess else ""
-    return unknown_node_hint(prefix + name, names, otherwise=nearest)
 
 
 def _parse(path: Path) -> dict[str, Any]:
@@ -187,7 +136,7 @@ class _Builder:
         table, keys = self._table.clusters[cluster].standby[source], ("clusters", cluster, "standby", source)
         others = [name for name in self._table.clusters if name != cluster]
         if source not in others:
-            raise SchemaError(keys, f"no other cluster is named {source!r}", _name_hint(source, others, ""))
+            raise SchemaError(keys, f"no other cluster is named {source!r}", name_hint(source, others, ""))
         names: list[tuple[Keys, str, re.Pattern[str]]] = [(("backups",), table.backups, STORAGE_ID)]
         names += [(("storages", pair[0]), name, STORAGE_ID) for pair in table.storages.items() for name in pair]
         names += [(("bridges", pair[0]), name, BRIDGE_NAME) for pair in table.bridges.items() for name in pair]
@@ -291,12 +240,12 @@ class _Builder:
             raise SchemaError(keys, "the group is empty", "add node names, or remove the group")
         for member in members:
             if member not in self._owners:
-                raise SchemaError(keys, f"node {member!r} is not defined", _name_hint(member, self._owners, ""))
+                raise SchemaError(keys, f"node {member!r} is not defined", name_hint(member, self._owners, ""))
         return tuple(dict.fromkeys(members))
 
     def _check_gateway(self, keys: Keys, name: str) -> None:
         if name and name not in self._table.gateways:
-            raise SchemaError(keys, f"gateway {name!r} is not defined", _name_hint(name, self._table.gateways, ""))
+            raise SchemaError(keys, f"gateway {name!r} is not defined", name_hint(name, self._table.gateways, ""))
 
     def _identity(self, keys: Keys, text: str | None) -> Path | None:
         return None if text is None else self._file((*keys, "identity"), text)

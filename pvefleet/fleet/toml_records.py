@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import difflib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import fields, is_dataclass
 from datetime import date
@@ -16,6 +15,7 @@ from cattrs.gen import make_dict_structure_fn, make_mapping_structure_fn
 
 from pvefleet.core.advice import Hint
 from pvefleet.core.errors import UsageError
+from pvefleet.core.formatting import suggest_similar
 from pvefleet.fleet.toml_file import unquote_number
 from pvefleet.fleet.toml_lines import Keys, key_text, location
 
@@ -115,12 +115,6 @@ def expect(value: object, wanted: str, *kinds: type) -> Any:
     if type(value) is int and not -(2**63) <= value < 2**63:
         raise SchemaError((), "number does not fit in 64 bits")
     return value
-
-
-def suggest_similar(name: str, candidates: Iterable[str]) -> str:
-    """Return ``did you mean NAME?`` for the closest of *candidates*, or an empty string if none is close."""
-    close = difflib.get_close_matches(name, list(candidates), n=1, cutoff=0.6)
-    return f"did you mean {close[0]}?" if close else ""
 
 
 def _is_generic(origin: type, kind: object) -> bool:

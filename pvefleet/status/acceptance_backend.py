@@ -17,7 +17,8 @@ from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.inventory import Inventory
 from pvefleet.core.node import Node
 from pvefleet.fleet.environment import current_environment
-from pvefleet.fleet.inventory import load_inventory, select_nodes
+from pvefleet.fleet.inventory import load_inventory
+from pvefleet.fleet.node_selection import select_nodes
 from pvefleet.fleet.paths import require_hosts_toml
 
 _SECONDS = 60.0

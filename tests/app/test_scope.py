@@ -9,7 +9,7 @@ import pytest
 from pvefleet.app.scope import Targets, choose_targets, with_unlisted_nodes
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.inventory import ClusterEntry, Endpoint, Inventory, NodeEntry
-from pvefleet.fleet.inventory import select_nodes
+from pvefleet.fleet.node_selection import select_nodes
 
 
 def cluster(name: str, *nodes: str, default: bool = False) -> ClusterEntry:

@@ -10,7 +10,8 @@ import pytest
 from pvefleet.core.errors import InventoryError, UsageError
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import BmcEntry, Endpoint, Inventory, PasswordSource, Policy, SnapshotPolicy
-from pvefleet.fleet.inventory import load_inventory, select_nodes
+from pvefleet.fleet.inventory import load_inventory
+from pvefleet.fleet.node_selection import select_nodes
 from tests.support.scenarios.fleet_inventory import ONE_NODE_TOML, TWO_NODES_TOML, load_hosts_toml, write_hosts_toml
 
 

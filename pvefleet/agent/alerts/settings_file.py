@@ -15,13 +15,13 @@ from urllib.parse import urlsplit
 from pvefleet.agent.alerts.settings import DEFAULT_TIMEOUT, AlertSettings, Hook, HttpTarget, Mail, WebhookFormat
 from pvefleet.core.advice import Hint, native_step
 from pvefleet.core.errors import UsageError
+from pvefleet.core.formatting import suggest_similar
 from pvefleet.core.inventory import PasswordSource
 from pvefleet.evidence.bmc import fetch_secret
 from pvefleet.facts.agent.alerts import Channel
 from pvefleet.fleet.environment import Environment, expand_path
 from pvefleet.fleet.toml_file import read_toml, unquote_number
 from pvefleet.fleet.toml_lines import location
-from pvefleet.fleet.toml_records import suggest_similar
 
 FILE_NAME = "alerts.toml"
 _MAX_TIMEOUT = 30
