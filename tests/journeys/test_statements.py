@@ -232,7 +232,7 @@ def test_a_failover_says_that_a_guest_has_neither_a_replica_nor_a_backup(site):
 
     assert missing in site.type(FAILOVER, STATED)[1]
     assert missing in site.type(FAILOVER)[1]
-    assert PROGRAM not in site.last_line
+    assert site.last_line == f"{PROGRAM} node.why pve03"
 
 
 def test_the_statement_of_a_failover_serves_the_restore_of_the_guest_that_it_left_behind(site):
