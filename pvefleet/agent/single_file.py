@@ -29,7 +29,6 @@ LIBRARIES = (
     "markupsafe",
     "mdurl",
     "platformdirs",
-    "pytimeparse2",
     "pyyaml",
     "rich",
     "tomlkit",

@@ -1,7 +1,7 @@
 """Read a time or an age that an operator has typed. Every form that pvefleet prints is accepted.
 
-These values decide what is deleted and what counts as lost. The libraries guess at ambiguous text, so the patterns here
-limit what they are given.
+These values decide what is deleted and what counts as lost. Libraries guess at ambiguous text, so the patterns here
+limit what is accepted.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from pvefleet.core.errors import UsageError
 
 _LAYOUT = "%Y-%m-%d %H:%M:%S %Z"
+_AGE_UNITS = {"weeks": "w", "days": "d", "hours": "h", "minutes": "m|min", "seconds": "s|sec"}
+_AGE = re.compile("".join(rf"(?:(?P<{name}>[0-9]{{1,9}}) ?(?:{unit}) ?)?" for name, unit in _AGE_UNITS.items()))
 _UTC_NAMES = ("Z", "UTC", "GMT")
 _DAY = r"(?P<day>[0-9]{4}-[0-9]{2}-[0-9]{2})"
 _SECOND = r"(?P<second>[0-9]{2})(?:[.,][0-9]+)?"
@@ -43,17 +45,19 @@ class TypedTime:
     reading: str
 
 
-def parse_age(text: str, units: Sequence[str] = ("s", "sec", "m", "min", "h", "d", "w")) -> float | None:
+def parse_age(text: str, units: Sequence[str] = ("s", "m", "h", "d", "w")) -> float | None:
     """Return the seconds of an age such as ``15m`` or ``1d 12h``; None unless it is whole numbers with these *units*.
 
-    pytimeparse2 alone reads ``1..5w`` as 0, ``7`` as seconds, ``1M`` as a minute, and ``1:30`` as 90 seconds.
+    pytimeparse2 is not used: it reads ``1..5w`` as 0, ``7`` as seconds, ``1M`` as a minute, and ``1:30`` as 90 seconds.
     """
-    if not re.fullmatch(rf"(?:[0-9]{{1,9}} ?(?:{'|'.join(units)}) ?)+", text.strip()):
+    match = _AGE.fullmatch(text.strip())
+    parts = {unit: int(number) for unit, number in match.groupdict().items() if number} if match else {}
+    if not parts or any(unit[0] not in units for unit in parts):
         return None
-    import pytimeparse2
-
-    seconds = pytimeparse2.parse(text)
-    return float(seconds) if isinstance(seconds, int) else None
+    try:
+        return timedelta(**parts).total_seconds()
+    except OverflowError:
+        return None
 
 
 def parse_time(option: str, text: str, *, now: float, default_zone: tzinfo | None, latest: bool = True) -> TypedTime:

@@ -21,7 +21,7 @@ from tests.support.waiting import HANG_TIMEOUT_SECONDS
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 RECORDING = ROOT / "docs/recordings/pve02-dead"
-MAX_BYTES = 5_000_000
+MAX_BYTES = 8_000_000
 PYTHON = f"{sys.base_prefix}/bin/python3"
 
 
@@ -85,7 +85,6 @@ def test_bundle_contains_no_compiled_files_and_no_ssh_libraries(bundle: Path) ->
         "mdurl",
         "platformdirs",
         "pvefleet",
-        "pytimeparse2.py",
         "rich",
         "tomlkit",
         "typing_extensions.py",

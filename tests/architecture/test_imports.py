@@ -38,7 +38,6 @@ LIBRARIES = {
     "mfusepy": ("lab",),
     "paramiko": ("pvefleet.fleet.ssh",),
     "platformdirs": ("pvefleet.fleet",),
-    "pytimeparse2": ("pvefleet.core",),
     "rich": ("pvefleet.views",),
     "testinfra": ("pvefleet.status.acceptance_backend",),
     "tomlkit": ("pvefleet.fleet",),
