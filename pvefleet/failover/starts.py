@@ -10,7 +10,7 @@ from pvefleet.cluster.black_box import STALE_SECONDS, last_seen_at, last_seen_gu
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.report import GuestState
-from pvefleet.core.formatting import listed, selector_for, span
+from pvefleet.core.formatting import selector_for, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Relocated
@@ -104,17 +104,17 @@ def start_notes(
         yield f"to start {'it' if len(later) == 1 else 'them'} afterwards: {command}"
 
 
-def assumption_line(assumed: Mapping[int, str]) -> str:
-    """Name every guest that is started although its last state is unknown. *assumed* has their types by VMID."""
-    labels = [f"{TYPE_LABELS[kind]} {vmid}" for vmid, kind in sorted(assumed.items())]
-    return f"assumed to have been running (no black box record): {listed(labels, limit=len(labels))}"
+def all_labels(guests: Mapping[int, str]) -> str:
+    """Name every one of the *guests*, which has their types by VMID."""
+    return ", ".join(f"{TYPE_LABELS[kind]} {vmid}" for vmid, kind in sorted(guests.items()))
 
 
 def _assumption_notes(assumed: Sequence[Relocated], selector: str, *, is_only_guest: bool) -> Iterator[str]:
     """Yield the guests that are assumed to have been running, and how to prevent their start."""
     if not assumed:
         return
-    yield assumption_line({guest.vmid: guest.type for guest in assumed})
+    labels = all_labels({guest.vmid: guest.type for guest in assumed})
+    yield f"assumed to have been running (no black box record): {labels}"
     if is_only_guest:
         yield f"if it was stopped on purpose, use --start {StartPolicy.NONE}"
     else:

@@ -34,7 +34,7 @@ def test_guests_without_onboot_start_without_an_agent_and_a_bmc(tmp_path, storag
     code, text = site.type(command, answers)
 
     assert (code, running(site)) == (0, [VM, CT]), text
-    assert "assumed to have been running (no black box record): VM 104, CT 105" in text
+    assert re.search(r"assumed to have been running[^:]*: VM 104, CT 105", text)
 
 
 @pytest.mark.parametrize(("storage", "command", "answers"), RESCUES)
@@ -48,7 +48,7 @@ def test_a_guest_stays_stopped_only_if_a_current_record_saw_it_stopped(
     code, text = site.type(command, answers)
 
     assert (code, running(site)) == (0, started), text
-    assert ("assumed to have been running (no black box record): CT 105" in text) is (CT in started)
+    assert bool(re.search(r"assumed to have been running[^:]*: CT 105", text)) is (CT in started)
 
 
 @pytest.mark.parametrize(("storage", "command", "answers"), RESCUES)

@@ -36,7 +36,7 @@ from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.failover.starts import assumption_line
+from pvefleet.failover.starts import all_labels
 from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings import guest_restore
 from pvefleet.findings.catalogue import kinds_in
@@ -193,12 +193,14 @@ class RestoreGuests(Procedure[Premise]):
                 "old configurations and disks are kept"
             )
         lines += self._copy_impact(premise, facts)
-        lines.append(f"started afterwards: {gates.format_vmids(started) if started else 'no guest'}")
-        if held := [guest.vmid for guest in premise.guests if guest.stays_held]:
-            lines[-1] += f"; held, without onboot or HA: {gates.format_vmids(held)}"
+        held = [guest.vmid for guest in premise.guests if guest.stays_held]
         assumed = {guest.vmid: guest.type for guest in premise.guests if guest.start and guest.vmid in decision.assumed}
+        if held or not assumed or len(assumed) < len(started):
+            lines.append(f"started afterwards: {gates.format_vmids(started) if started else 'no guest'}")
+        if held:
+            lines[-1] += f"; held, without onboot or HA: {gates.format_vmids(held)}"
         if assumed:
-            lines += [assumption_line(assumed), "restore a guest that was stopped on purpose with --start none"]
+            lines.append(f"assumed to have been running: {all_labels(assumed)}; if not, use --start none")
         if decision.taken_over:
             lines.append(f"already taken over, and not changed: {notes.describe_taken_over(decision, facts)}")
         if sites := listed(sorted({guest.link.site for guest in premise.guests if guest.link and guest.is_takeover})):
