@@ -173,7 +173,8 @@ def test_node_restore_reverts_a_network_configuration_that_does_not_take_effect(
 
     site.sh("pve01", "rm /usr/local/sbin/ifreload")
     site.fab("run.resume", "--yes")
-    assert site.guests("pve01") == {100}
+    assert site.guests("pve01") == site.held("pve01") == {100}
+    site.fab("node.restore", "pve01", "--yes")
     assert site.held("pve01") == set()
     assert "onboot: 1" in site.sh("pve01", "qm config 100")
     assert "no held guest" in site.restore("pve01", backup).out
