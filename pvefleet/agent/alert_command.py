@@ -17,7 +17,6 @@ from pvefleet.agent.alerts.shared_state import Message, read_shared_state, share
 from pvefleet.agent.alerts.snapshot import is_cluster_readable, side_of, take_snapshot
 from pvefleet.agent.black_box_content import absent_nodes_ahead, writing_order
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
-from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, Undelivered, UsageError
 from pvefleet.core.formatting import count
@@ -29,6 +28,7 @@ from pvefleet.facts.backup.backups import CACHED_BACKUP_LIST
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.model.membership import membership
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import CheckReport
 from pvefleet.status.metrics import metrics_text

@@ -6,7 +6,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
-from pvefleet.cluster.membership import membership
 from pvefleet.core.fingerprint import is_in_another_cluster
 from pvefleet.facts.agent.black_box import BLACK_BOX, LastGuest, LastReplica, LastSeen
 from pvefleet.facts.boot.next_boot import NEXT_BOOT
@@ -23,7 +22,8 @@ from pvefleet.facts.quorum.corosync import REACH, SETTINGS
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.backup.restore_tests import is_test_guest
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership
 
 SECTIONS = (
     *(BLACK_BOX, SETTINGS, REACH, RUNS, NEXT_BOOT, HEALTH),

@@ -24,7 +24,6 @@ from pvefleet.app.other_clusters import OtherClusters
 from pvefleet.app.polling import TimedFacts, observe
 from pvefleet.app.registry import view_of
 from pvefleet.cluster.identity import require_matching_identity
-from pvefleet.cluster.nodes.standing import without_unjoined_nodes
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.runs.report import PlanReport, RunEvent, RunReport
 from pvefleet.core.advice import manual_step, pvefleet_step, run_next
@@ -52,6 +51,7 @@ from pvefleet.fleet.skipped_node import (
     skip_removed_nodes,
     skip_unresponsive_nodes,
 )
+from pvefleet.model.standing import without_unjoined_nodes
 from pvefleet.views.present import present_note, present_plan
 from pvefleet.views.progress import progress
 from pvefleet.views.run import accept_flags, print_impact, print_refused_plan, refusal

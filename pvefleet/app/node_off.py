@@ -10,7 +10,6 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pvefleet.app.next_commands import with_off_statements
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.bmc import Power
@@ -37,6 +36,7 @@ from pvefleet.evidence.statements import StandingStatement
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.skipped_node import skip_direct_logins
+from pvefleet.model.membership import membership
 from pvefleet.views.present import present_note
 
 

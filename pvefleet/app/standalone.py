@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pvefleet.cluster.membership import is_standalone_host
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.model.membership import is_standalone_host
 
 
 def require_cluster(fleet: Fleet, alternative: str) -> None:

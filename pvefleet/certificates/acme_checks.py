@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 
 from pvefleet.certificates.checks import certificates_report
 from pvefleet.certificates.report import AccountRow, AcmeReport, OrderRow
-from pvefleet.cluster.nodes.standing import without_unjoined_nodes
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
@@ -15,6 +14,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.pve.acme import ACME, PRODUCTION, STAGING, STANDALONE, AcmeFacts
 from pvefleet.facts.pve.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.findings.acme import ACME_ACCOUNT_OR_PLUGIN_MISSING, ACME_ORDER_FAILED, ACME_ORDER_UNTESTED
+from pvefleet.model.standing import without_unjoined_nodes
 
 _LETS_ENCRYPT_ISSUER = "Let's Encrypt"
 

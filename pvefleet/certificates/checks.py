@@ -12,7 +12,6 @@ from math import floor
 from pvefleet.certificates.key_checks import RESTORE_CA, describe_key_fault, key_findings, key_fix
 from pvefleet.certificates.report import ApiRow, CertificateRow, CertificatesReport
 from pvefleet.cluster.cluster_findings import cluster_findings
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes import health as node_health
 from pvefleet.cluster.nodes.overload import is_unread_due_to_load
 from pvefleet.cluster.report_fields import common_fields
@@ -43,6 +42,7 @@ from pvefleet.findings.certificates import (
     SERVED_CERTIFICATE_DIFFERS,
 )
 from pvefleet.findings.config import CONF_FAILS_RESTART
+from pvefleet.model.membership import membership
 
 _DAY = 86400.0
 CRITICAL_DAYS = 7

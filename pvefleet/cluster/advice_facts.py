@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.section import Section
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 
 def with_advice_facts(facts: ClusterFacts) -> ClusterFacts:

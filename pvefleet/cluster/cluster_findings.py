@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.network.isolation import isolation_findings
 from pvefleet.cluster.network.links import link_findings, link_rows
 from pvefleet.cluster.nodes.health import node_findings, pmxcfs_connection_findings
@@ -12,6 +11,7 @@ from pvefleet.cluster.quorum.qdevice import qdevice_findings
 from pvefleet.cluster.quorum.state import corosync_findings, quorum_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.membership import Membership
 
 
 def cluster_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:

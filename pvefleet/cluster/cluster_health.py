@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable, Iterable
 
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, build_ha_model, is_disarmed_by_stopping
-from pvefleet.cluster.membership import is_standalone_host, membership
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
@@ -14,6 +13,7 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
+from pvefleet.model.membership import is_standalone_host, membership
 
 HA_FRESH_SECONDS = 15.0
 """An LRM that holds its lock updates its status every 10 s. An older status means that it has missed a cycle."""

@@ -11,12 +11,12 @@ from parsers.ha_resources_cfg import HaResource
 from parsers.ha_rules_cfg import HaRule
 from parsers.lrm_status import LrmStatus
 from parsers.manager_status import Disarm, ManagerStatus, ServiceStatus
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import Membership, in_no_cluster, membership
 from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES, RULE_CHANGES_NEED_RESOURCES_IN, pve_release
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.pve.ha import HA, HaFiles, HaUnits, Watchdog
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import Membership, in_no_cluster, membership
 
 HA_STATUS_MAX_AGE = 30.0
 """A CRM or LRM whose status is older than this is presumed dead, as in ``ha-manager status``."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.health import node_findings
 from pvefleet.cluster.quorum.config_consistency import config_findings
 from pvefleet.core.errors import NodeUnfit
@@ -12,6 +11,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY, NODE_OF_ANOTHER_CLUSTER
 from pvefleet.findings.node import HOSTNAME_MISMATCH
+from pvefleet.model.membership import membership
 
 IDENTITY_CODES = frozenset({HOSTNAME_MISMATCH, NODE_OF_ANOTHER_CLUSTER, MEMBER_NOT_IN_INVENTORY})
 """The findings for a host with another name, a node of another cluster, and a member missing from hosts.toml."""

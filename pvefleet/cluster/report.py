@@ -45,17 +45,6 @@ class LinkState(StrEnum):
     """The source node was not read or does not list the link."""
 
 
-class GuestState(StrEnum):
-    """The state of a guest, as its node reports it."""
-
-    RUNNING = "running"
-    STOPPED = "stopped"
-    OTHER = "other"
-    """Another state that Proxmox VE reports; see ``detail``."""
-    UNKNOWN = "unknown"
-    """The owner or its guest lists were not read."""
-
-
 @dataclass(frozen=True, slots=True)
 class LinkAddress:
     """A node's address on one corosync link."""

@@ -11,7 +11,6 @@ from pvefleet.cluster.advice.prerequisites import with_prerequisite
 from pvefleet.cluster.advice.saved_copy import for_saved_copy
 from pvefleet.cluster.advice.unknown_causes import with_fallback
 from pvefleet.cluster.advice_facts import with_advice_facts
-from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.nodes.health import invalid_conf_files
 from pvefleet.cluster.nodes.overload import adjust_for_overload
 from pvefleet.cluster.nodes.unit_failures import explain_stopped_services
@@ -33,6 +32,7 @@ from pvefleet.findings.quorum import (
     QDEVICE_NOT_RUNNING,
 )
 from pvefleet.findings.replication import REPLICATION_STATE_UNKNOWN
+from pvefleet.model.membership import membership, newest_corosync_conf
 
 _SEVERITY_ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
 _UNREAD_STATE = (SOURCE_NOT_RECORDED, BACKUP_AGE_UNKNOWN, REPLICATION_STATE_UNKNOWN, STORAGE_SNAPSHOTS_UNREAD)

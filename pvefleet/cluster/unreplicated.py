@@ -15,10 +15,8 @@ from parsers.ha_resources_cfg import HaResource
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.black_box import last_seen_guests
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.possible_moves import HaMove, MoveCause, moves_when_armed
-from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -27,6 +25,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.replication import POWER_ON_OVERWRITES_DATA
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import in_no_cluster, membership
 
 _CHECK_BEFORE_POWER_ON = (
     remark("It was not checked whether the return of {subject} would overwrite unreplicated data"),

@@ -10,6 +10,7 @@ from pvefleet.core.advice import Fix
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Unread
 from pvefleet.facts.section import Reads
+from pvefleet.model.standing import restrict_to_nodelist
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,3 +115,8 @@ def first_unmet(checks: tuple[Check, ...], facts: ClusterFacts) -> Verdict:
 def is_blocked(_facts: ClusterFacts, *, reason: str) -> Verdict:
     """Fail permanently, for a guest that the plan had to skip. The run continues, but does not report success."""
     return failed_permanently(reason)
+
+
+def check_cluster_nodes(facts: ClusterFacts, *, check: Check) -> Verdict:
+    """Run *check* on only the nodes that belong to the cluster."""
+    return check(restrict_to_nodelist(facts))

@@ -10,9 +10,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
@@ -21,12 +19,13 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.ha.resource_steps import DISABLED, STOPPED
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.maintenance.guest_verdicts import OFF
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 
 _COMMAND_TIMEOUT = 30.0
 _BOOT_TIMEOUT = 900

@@ -10,9 +10,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import is_standalone_host, membership
 from pvefleet.cluster.network.links import link_rows
-from pvefleet.cluster.running import is_running
 from pvefleet.cluster.runs.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
@@ -22,6 +20,8 @@ from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.steps.start_stop import GuestStart
 from pvefleet.maintenance import unplanned_guests
+from pvefleet.model.membership import is_standalone_host, membership
+from pvefleet.model.running import is_running
 
 BootIds = Mapping[str, str]
 """Each node's boot ID before the shutdown."""

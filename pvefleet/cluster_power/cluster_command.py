@@ -10,7 +10,6 @@ from functools import partial
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.app.consent import parse_accepts, require_consent
 from pvefleet.app.runs import resume_run
-from pvefleet.cluster.nodes.standing import without_unjoined_nodes
 from pvefleet.cluster.runs.last_shutdown import marked_shutdown
 from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
 from pvefleet.cluster_power import cluster_checks, missed_shutdown
@@ -34,6 +33,7 @@ from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.known_standbys import known_standbys
+from pvefleet.model.standing import without_unjoined_nodes
 from pvefleet.node_power.command import node_power
 from pvefleet.views.present import present_note
 

@@ -12,9 +12,9 @@ from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power import was_running
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selector import ALL_GUESTS
 from pvefleet.guests.startup import startup_of
+from pvefleet.model.guest_inventory import guest_inventory
 
 READS = was_running.SECTIONS
 _MAX_RECORD_AGE = 3600.0

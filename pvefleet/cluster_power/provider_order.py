@@ -14,8 +14,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.providers import current_providers, disk_storages, find_providers
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 READS = frozenset({REPLICATION_CONFIG})
 SHUTDOWN_READS = READS | {TRANSFER_NETWORKS}

@@ -14,9 +14,7 @@ from typing import ClassVar
 
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.guest_identity import identity_of
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
 from pvefleet.cluster_power.startup_order import ClusterGuest, shutdown_groups
@@ -46,7 +44,6 @@ from pvefleet.findings.site import (
     SITE_NODE_UNREACHABLE,
     SITE_TASKS_RUNNING,
 )
-from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
 from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.startup import startup_of
 from pvefleet.guests.steps.downtime import impact_line
@@ -58,6 +55,8 @@ from pvefleet.ha.rule_request import sid_of
 from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.ceph_steps import CephBefore
 from pvefleet.maintenance.guest_verdicts import SHUT_DOWN
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import CONSOLE_TASKS, guest_inventory
 
 READS = frozenset(
     {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}

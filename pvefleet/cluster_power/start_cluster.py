@@ -15,7 +15,6 @@ from typing import ClassVar
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.last_shutdown import marked_shutdown
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
@@ -40,7 +39,6 @@ from pvefleet.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECO
 from pvefleet.guests import owed, start_checks
 from pvefleet.guests.backup import hold, standby
 from pvefleet.guests.comparison.unconfigured import owed_without_config
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.locks.removal import unlock_command
 from pvefleet.guests.owed_steps import forget_starts_step, owe_starts_step
 from pvefleet.guests.steps import gates, guest_marks, guest_state, pending_imports, start_stop
@@ -54,6 +52,8 @@ from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.standby_gate import started_by_armed_ha, with_standby_gate
 from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.ceph_steps import CephBefore
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 
 READS = frozenset({GUEST_MARKS, HA, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}).union(
     owed.READS, keep_in_place.READS, provider_order.READS

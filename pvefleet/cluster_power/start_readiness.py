@@ -16,10 +16,10 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.fit import Doubt
 from pvefleet.guests.placement.node_fit import needs_of
 from pvefleet.maintenance import ceph_steps
+from pvefleet.model.guest_inventory import guest_inventory
 
 READS = start_cluster.READS | {STORAGES, SEPARATE_STORAGES, REPLICATION, *missed_shutdown.READS}
 

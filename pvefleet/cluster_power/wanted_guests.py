@@ -6,8 +6,6 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.cluster.guest_identity import identity_of, is_another_guest
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.last_shutdown import marker_of
 from pvefleet.cluster_power import autostart
 from pvefleet.cluster_power.startup_order import ClusterGuest
@@ -16,8 +14,9 @@ from pvefleet.facts.guests.owed_starts import OwedStart
 from pvefleet.facts.runs.last_shutdown import StartState
 from pvefleet.guests import owed, start_checks
 from pvefleet.guests.backup.other_site import site_held_for
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.startup import startup_of
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
@@ -16,6 +15,7 @@ from pvefleet.facts.quorum.fallback import FALLBACK, FallbackFacts
 from pvefleet.findings.changes import OTHER_ROLLBACK_PENDING
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.totem import RELOAD_ACROSS_VERSIONS
+from pvefleet.model.membership import membership
 
 _LINK_TIMER_FIX_VERSION = (3, 1, 10)
 """The first corosync version that adjusts the link timers to a new token timeout in the same reload."""

@@ -13,7 +13,6 @@ from typing import ClassVar
 from parsers.corosync_conf import CorosyncConf, read
 from parsers.errors import ParseError
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import is_split_without_quorum, newest_corosync_conf
 from pvefleet.cluster.quorum.totem import ConfEdit
 from pvefleet.cluster.runs.report import Details
 from pvefleet.core.advice import NextStep, pvefleet_step
@@ -35,6 +34,7 @@ from pvefleet.facts.section import Section
 from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED
 from pvefleet.findings.totem import NODE_WOULD_LOSE_ALL_LINKS
 from pvefleet.ha import disarm_steps
+from pvefleet.model.membership import is_split_without_quorum, newest_corosync_conf
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

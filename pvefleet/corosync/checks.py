@@ -8,7 +8,6 @@ from typing import TypeVar
 from parsers.corosync_conf import CorosyncConf, Section
 from parsers.errors import ParseError
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import Membership, in_no_cluster, membership, newest_corosync_conf
 from pvefleet.cluster.nodes.health import node_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.quorum.config_consistency import config_findings, running_config_version
@@ -47,6 +46,7 @@ from pvefleet.findings.totem import (
     RUNNING_SETTINGS_DIFFER,
     SAME_VERSION_OTHER_CONTENT,
 )
+from pvefleet.model.membership import Membership, in_no_cluster, membership, newest_corosync_conf
 
 _RELOADED, _NOT_YET = 1, 0
 _NODE_CODE_PREFIXES = ("OUT", "PMX-E", "NOD", CONF_FAILS_RESTART)

@@ -12,7 +12,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC
 
-from pvefleet.cluster.membership import Membership, in_no_cluster, membership, newest_corosync_conf, was_removed
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import ClusterReport
@@ -21,6 +20,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.contents import DATABASE, Database, LastWrite
 from pvefleet.findings.pmxcfs import ISOLATED_NODE_LOSES_CHANGES, ISOLATED_NODE_WOULD_OVERWRITE
+from pvefleet.model.membership import Membership, in_no_cluster, membership, newest_corosync_conf, was_removed
 from pvefleet.replication.rows import format_timestamp
 
 

@@ -9,13 +9,13 @@ from parsers.corosync_cmapctl import CmapDump
 from parsers.corosync_conf import CorosyncConf, Section
 from parsers.corosync_quorumtool import QuorumStatus
 from parsers.errors import ParseError
-from pvefleet.cluster.membership import newest_corosync_conf
 from pvefleet.cluster.quorum.timers import LINK_NUMBER_KEYS, configured_timers, interface_number, running_timers
 from pvefleet.cluster.quorum.totem import Applies
 from pvefleet.corosync.report import DriftRow, Waits
 from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.corosync import SETTINGS
+from pvefleet.model.membership import newest_corosync_conf
 
 _FLAGS = {
     "quorum.wait_for_all": "WaitForAll",

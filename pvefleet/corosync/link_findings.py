@@ -8,7 +8,6 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import combinations
 
 from parsers.corosync_conf import CorosyncConf
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.core.advice import pvefleet_step
@@ -31,6 +30,7 @@ from pvefleet.findings.totem import (
     NOT_A_LINK_ADDRESS,
     QDEVICE_NEEDS_LINK_0,
 )
+from pvefleet.model.membership import membership
 
 _IP = IPv4Address | IPv6Address
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum.config_consistency import running_config_version
 from pvefleet.cluster.quorum.expected_votes import configured_votes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
@@ -18,6 +17,7 @@ from pvefleet.facts.database.contents import DATABASE
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED, RECONNECTION_DISCARDS_CHANGES
+from pvefleet.model.membership import membership
 
 READS = frozenset({DATABASE, GUESTS, HA})
 _AWAIT_RESET = (

@@ -13,7 +13,6 @@ from typing import ClassVar
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.advice.votes import missing_votes_fix
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum import qdevice, votes
 from pvefleet.cluster.quorum.timers import cluster_timers
 from pvefleet.cluster.quorum.totem import Timers
@@ -34,6 +33,7 @@ from pvefleet.facts.section import Section
 from pvefleet.findings.restart import GUEST_MIGRATING, RESTART_LOSES_QUORUM, RESTART_WATCHDOG_ARMED
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.ha import disarm_steps
+from pvefleet.model.membership import membership
 
 ARMED_STEP_TIMEOUT = 40.0
 """Seconds allowed for a restart while the watchdog is armed. The watchdog fires 60 s after its last renewal."""

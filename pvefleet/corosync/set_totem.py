@@ -13,7 +13,6 @@ from typing import ClassVar
 from parsers.corosync_conf import read
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.quorum.timers import are_link_timers_current
 from pvefleet.cluster.quorum.totem import Applies
 from pvefleet.cluster.runs.report import Details
@@ -36,6 +35,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, SETTINGS
 from pvefleet.facts.section import Section
 from pvefleet.guests.steps.released_starts import ReleasedStarts
+from pvefleet.model.membership import membership, newest_corosync_conf
 
 _RESTART = suggest(f"{PROGRAM} cluster.restart-corosync")
 _TOKEN_KEYS = frozenset({"token", "token_coefficient"})

@@ -13,7 +13,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.quorum import votes
 from pvefleet.cluster.quorum.timers import cluster_timers
@@ -37,6 +36,7 @@ from pvefleet.facts.section import Section
 from pvefleet.findings.changes import LINK_TEST_WATCHDOG_ARMED, NO_OTHER_LINK
 from pvefleet.findings.totem import NO_SUCH_LINK
 from pvefleet.ha import disarm_steps
+from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.node_runtime.revert_timer import ARM_RUN_TIMER
 
 _UNIT = "pvefleet-test-link"

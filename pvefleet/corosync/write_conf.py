@@ -15,7 +15,6 @@ from functools import partial
 
 from parsers.corosync_conf import CorosyncConf, read, serialise
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.quorum import votes
 from pvefleet.cluster.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.cluster.quorum.totem import ConfEdit, Timers
@@ -36,6 +35,7 @@ from pvefleet.facts.section import Reads
 from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.ha import disarm_steps
+from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.node_runtime.scripts import shell_script
 
 _DISK_SPACE_READS = frozenset({COROSYNC_START})

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.task_index import Task
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.formatting import listed, span
 from pvefleet.engine.journal import OBJECTS, Entry, Header
 from pvefleet.engine.object_states import (
@@ -30,6 +29,7 @@ from pvefleet.engine.timeline import unix_time
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 READS = frozenset({GUESTS, TASK_HISTORY})
 CONSENT_SECONDS = 600

@@ -8,7 +8,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import identity_of, is_same_guest
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.journal import OBJECTS, Entry
@@ -22,6 +21,7 @@ from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.node_runtime.allow_list.guests import check_guest_line
 from pvefleet.node_runtime.allow_list.lines import WITHHELD, placeholder, without_digits
 

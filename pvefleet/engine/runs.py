@@ -12,7 +12,6 @@ from typing import Any
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.ha_placement.possible_moves import possible_moves
 from pvefleet.cluster.identity import identity_findings
-from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.runs.report import RunReport, RunState, TakenRisk
 from pvefleet.cluster.runs.storage import prefer_writable
 from pvefleet.core.errors import NotNow, Refused
@@ -59,6 +58,7 @@ from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.model.membership import in_no_cluster
 
 _WRITE_TIMEOUT = 10.0
 

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from parsers.lrm_status import LrmStatus
-from pvefleet.cluster.membership import Membership, membership, newest_corosync_conf
 from pvefleet.cluster.nodes.unreachable import HOST_RESPONDED_REASONS, SSH_RESPONDED_REASONS, is_unpinned
 from pvefleet.cluster.quorum.departure import seconds_without_quorum
 from pvefleet.core.errors import Unreachable, UnreachableReason
@@ -28,6 +27,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.model.membership import Membership, membership, newest_corosync_conf
 
 _SSH_PORT = 22
 _CONNECTED = "connected"

@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum import votes
 from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.bmc import Power, PowerReading
@@ -24,6 +23,7 @@ from pvefleet.findings.evidence import (
     POWER_OFF_OF_QUORATE_MEMBER,
     RUN_IN_PROGRESS_ON_NODE,
 )
+from pvefleet.model.membership import membership
 
 
 class PowerOutcome(StrEnum):

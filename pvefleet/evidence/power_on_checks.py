@@ -16,7 +16,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
-from pvefleet.cluster.nodes.standing import cluster_conf
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.cluster.unreplicated import disable_command, displaced_guests, overwrite_cause
@@ -38,6 +37,7 @@ from pvefleet.findings.output import SOURCE_UNREAD
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.removal import MUST_NOT_BOOT_AGAIN
 from pvefleet.findings.runs import RUN_UNFINISHED
+from pvefleet.model.standing import cluster_conf
 
 READS = (HA, REPLICATION)
 BLOCKING_CODES = frozenset({MUST_NOT_BOOT_AGAIN.code, RUN_UNFINISHED.code})

@@ -8,9 +8,7 @@ from dataclasses import dataclass, replace
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.guest_inventory import Guest, GuestInventory
 from pvefleet.cluster.ha_model import HaModel, build_ha_model, ha_model_for_forecast
-from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.quorum.departure import left_membership_at
 from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts
 from pvefleet.cluster.replicas.model import effective_target, replication_view, storages_by_id
@@ -23,7 +21,6 @@ from pvefleet.failover.starts import DEFAULT_START, StartPolicy, forecast_states
 from pvefleet.findings.failover import HA_NOT_RECOVERING
 from pvefleet.guests.backup.other_site import site_held_for
 from pvefleet.guests.backup.restore_tests import is_test_guest
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.owed import held_guests
@@ -31,8 +28,10 @@ from pvefleet.guests.placement.target_node import TargetNode, target_node
 from pvefleet.guests.replicas.guest_age import known_since
 from pvefleet.guests.replicas.jobs import quorate_jobs, quorate_view
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
-from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.guest import Guest, GuestInventory
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership, newest_corosync_conf, quorate_nodes
 
 _NOT_RECOVERED = {
     "error": "the HA resource is in the error state, so HA does not recover it",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.nodes.references import REPLICATION_CFG, find_node_references, is_ssh_key_of
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.quorum.departure import left_membership_at
@@ -41,7 +40,8 @@ from pvefleet.findings.failover import (
 from pvefleet.findings.guests import RUNS_WITHOUT_CONF
 from pvefleet.guests.placement.fit import doubt_findings
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
-from pvefleet.guests.steps.gates import guest_owners, quorate_nodes, unresponsive_members
+from pvefleet.guests.steps.gates import guest_owners
+from pvefleet.model.membership import Membership, membership, quorate_nodes, unresponsive_members
 
 _SAME_TIME_SECONDS = 60
 """Replicas whose times differ by at most this many seconds count as being from the same point in time."""

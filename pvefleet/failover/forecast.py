@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import decide_default_failover
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.placement.fit import Doubt, Need
 from pvefleet.guests.placement.node_fit import can_start, needs_of
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.ha.manual_moves import ManualMove
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 
 def forecast_failover(facts: ClusterFacts, node: str, unavailable: frozenset[str]) -> Iterator[ManualMove]:

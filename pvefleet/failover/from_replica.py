@@ -29,7 +29,6 @@ from pvefleet.failover.import_steps import end_imports_step, verify_replicas_ste
 from pvefleet.failover.jobs import jobs_to_disable
 from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES, disable_jobs_step, enable_jobs_step
 from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.placement.target_node import TargetNode
@@ -39,6 +38,7 @@ from pvefleet.guests.steps import gates, guest_lanes, guest_state, start_stop
 from pvefleet.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.guests.steps.pending_imports import imports_into
 from pvefleet.guests.steps.state_deviations import GuestPromise
+from pvefleet.model.guest_inventory import guests_by_vmid
 from pvefleet.replication.steps import STEP_TIMEOUT
 
 _SECONDS = 30.0

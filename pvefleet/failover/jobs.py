@@ -12,7 +12,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.replicas.jobs import quorate_view
 from pvefleet.guests.replicas.state import replication_time_of
-from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.model.membership import quorate_nodes
 
 
 @dataclass(frozen=True, slots=True)

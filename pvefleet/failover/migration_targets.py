@@ -8,7 +8,7 @@ from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guests import RUNS_WITHOUT_CONF
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 
 
 def waiting_target_findings(facts: ClusterFacts, lost: str) -> Iterator[Finding]:

@@ -64,13 +64,14 @@ from pvefleet.failover.takeover_steps import (
 )
 from pvefleet.findings.failover import MEMBER_UNREACHABLE
 from pvefleet.guests import rescue
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.owed_steps import record_failover_step
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.downtime import impact_line
 from pvefleet.guests.steps.pending_imports import unread_import_findings
 from pvefleet.ha import release_guests
 from pvefleet.ha.release_guests import ResourceInError
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import quorate_nodes
 
 _NOT_RECORDED = "not recorded for the failback: the record of owed starts could not be read"
 
@@ -207,7 +208,7 @@ class Failover(Procedure[Premise]):
         return Details(guests=failover_findings.guest_moves(facts, self._decide(facts), self.wish.lost))
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        members, since = gates.quorate_nodes(facts), departure.left_membership_at(facts, self.wish.lost)
+        members, since = quorate_nodes(facts), departure.left_membership_at(facts, self.wish.lost)
         if not members or since is None:
             raise Refused(f"no quorate node reports when {self.wish.lost} left the corosync membership")
         decision = self._decide(facts)

@@ -49,7 +49,6 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover.logical_volumes import check_paths, listed_names, new_paths
 from pvefleet.findings.rescue import salvage_command
 from pvefleet.guests import rescue
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.old_volumes import READS as OLD_VOLUME_READS
 from pvefleet.guests.old_volumes import OldVolumes, old_volumes, volume_name
@@ -60,6 +59,7 @@ from pvefleet.guests.replicas.state import replication_time_of
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.node_runtime.scripts import shell_script
 from pvefleet.storage.types import is_local_zfs
 

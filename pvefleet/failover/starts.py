@@ -7,19 +7,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
 
 from pvefleet.cluster.black_box import STALE_SECONDS, last_seen_at, last_seen_guests
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.formatting import selector_for, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.backup.other_site import site_held_for
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.steps.downtime import impact_line
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 class StartPolicy(StrEnum):

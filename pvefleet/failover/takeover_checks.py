@@ -25,8 +25,8 @@ from pvefleet.guests.steps.gates import (
     guest_owners,
     is_running_on_target,
     is_unlocked_on_target,
-    quorate_nodes,
 )
+from pvefleet.model.membership import quorate_nodes
 
 
 def owned_by_source_or_target(facts: ClusterFacts, *, lost: str, guests: Iterable[TargetedGuest]) -> Verdict:

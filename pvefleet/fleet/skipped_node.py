@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from pvefleet.cluster.membership import is_in_nodelist
 from pvefleet.core.errors import NodeError, NodeUnfit, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.model.membership import is_in_nodelist
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,10 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model, is_natively_disarmed
-from pvefleet.cluster.membership import in_no_cluster
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.releases import OVERRULE_SHUTDOWN_SINCE, pve_release
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
@@ -22,6 +19,9 @@ from pvefleet.guest_power.premise import PowerGuest
 from pvefleet.guests.real_state import machine_state
 from pvefleet.guests.steps import gates, guest_state
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import in_no_cluster
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 
 QEMU_READS = frozenset({MACHINE_STATES})
 _START_TASKS = ("qmstart", "vzstart")

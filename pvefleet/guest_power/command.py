@@ -17,9 +17,9 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.guest_power.discard import DiscardOwed
 from pvefleet.guest_power.procedures import ChangePower, ShutDownGuests, StartGuests, StopGuests
 from pvefleet.guest_power.was_running import SECTIONS, choose_guests
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selector import ALL_GUESTS, parse
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.model.guest_inventory import guest_inventory
 
 P = TypeVar("P", bound=ChangePower)
 

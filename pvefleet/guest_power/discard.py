@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from typing import ClassVar
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.runs.last_shutdown import pending_start_findings
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -21,11 +20,12 @@ from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import Reads
 from pvefleet.guests import owed
 from pvefleet.guests.backup import hold
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.owed_steps import forget_starts_step
 from pvefleet.guests.selector import Candidate, TermKind, parse, select
 from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,14 +7,9 @@ from dataclasses import dataclass, field, replace
 
 from pvefleet.cluster.advice.common_cause import with_common_cause
 from pvefleet.cluster.black_box import last_seen_guests
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
 from pvefleet.cluster.quorum.state import quorum_row
-from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.running import has_process
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, selector_for
@@ -37,7 +32,6 @@ from pvefleet.guest_power import checks
 from pvefleet.guest_power.other_site import held_link
 from pvefleet.guest_power.premise import Action, PowerGuest
 from pvefleet.guests.backup.other_site import UNREAD_HOLDS
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.placement.prerequisites import start_obstacles
@@ -47,6 +41,11 @@ from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.steps.power_tasks import power_tasks
 from pvefleet.ha.resource_steps import STARTED
 from pvefleet.ha.stopped_services import why_lrm_cannot_act, why_no_crm_can_take_over
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership
+from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.running import has_process
 
 _HIBERNATED = "suspended"
 _PERMITTED_LOCKS = {

@@ -6,8 +6,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
@@ -26,6 +24,7 @@ from pvefleet.guests.backup.other_site import SiteLink
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.steps import gates
+from pvefleet.model.guest import Guest, GuestState
 
 START_READS: Reads = standby.READS | {OtherCluster()}
 _INACTIVE_READS = frozenset({GUESTS, GUEST_CONFIGS})

@@ -7,9 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, ClassVar
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, native_step, next_steps, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -55,7 +53,6 @@ from pvefleet.guests.backup import hold
 from pvefleet.guests.backup.other_site import require_not_held
 from pvefleet.guests.backup.restore_tests import is_test_guest
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.volume_fit import unlisted_storage_findings
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
@@ -64,6 +61,8 @@ from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_marks import is_lock_timeout
 from pvefleet.guests.steps.provider_gate import with_provider_gate
 from pvefleet.ha.resource_steps import ha_manager_node
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 _READS = steps.READS | {GUEST_CONFIGS, HA, OWED_STARTS}
 _START_READS = frozenset({REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES})

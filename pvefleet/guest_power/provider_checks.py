@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guest_power.premise import Action
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.provider_findings import (
     planned_quorum_findings,
     planned_storage_findings,
@@ -17,6 +15,8 @@ from pvefleet.guests.provider_findings import (
 )
 from pvefleet.guests.providers import Outage, outage_of
 from pvefleet.guests.startup import start_rank, startup_of
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 
 def outage_findings(facts: ClusterFacts, vmids: Collection[int], action: Action) -> Iterator[Finding]:

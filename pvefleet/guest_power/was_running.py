@@ -10,8 +10,6 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from parsers.task_index import Task
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import listed, span
 from pvefleet.core.program import PROGRAM
@@ -23,10 +21,11 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.guest_power import checks
 from pvefleet.guest_power.premise import PowerGuest
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selection import select_guests
 from pvefleet.guests.selector import ALL_GUESTS
 from pvefleet.ha.resource_steps import STARTED
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 SECTIONS = (GUESTS, GUEST_CONFIGS, HA, BOOT_RECORDS, TASK_HISTORY)
 

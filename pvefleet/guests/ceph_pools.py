@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.findings.ceph import WRITES_BLOCKED
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.storage.types import Backend, backend_of
 
 

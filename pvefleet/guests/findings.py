@@ -6,14 +6,9 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
-from pvefleet.cluster.guest_inventory import Guest, GuestInventory
-from pvefleet.cluster.membership import Membership, is_standalone_host
 from pvefleet.cluster.nodes.health import node_findings, unread_source_findings
-from pvefleet.cluster.nodes.outside_hosts import STANDING_DESCRIPTIONS
 from pvefleet.cluster.nodes.separated import separated_nodes
-from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, selector_for
@@ -39,6 +34,10 @@ from pvefleet.findings.guests import (
 from pvefleet.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
 from pvefleet.guests.locks.findings import lock_findings
 from pvefleet.guests.selector import Selection
+from pvefleet.model.guest import Guest, GuestInventory, GuestState
+from pvefleet.model.membership import Membership, is_standalone_host
+from pvefleet.model.outside_hosts import STANDING_DESCRIPTIONS
+from pvefleet.model.standing import Standing
 from pvefleet.node_runtime.allow_list.lines import without_digits
 
 _MAX_LISTED = 40

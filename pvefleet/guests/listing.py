@@ -8,11 +8,7 @@ from dataclasses import dataclass, replace
 
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster.black_box import last_seen_findings
-from pvefleet.cluster.guest_inventory import Guest, GuestInventory
-from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.nodes.health import unread_source_findings
-from pvefleet.cluster.nodes.outside_hosts import STANDING_DESCRIPTIONS
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
@@ -29,11 +25,14 @@ from pvefleet.guests.findings import (
     reading_findings,
     uncertain_match_findings,
 )
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.guests.real_state_findings import real_state_findings
 from pvefleet.guests.report import GuestListReport, ListedGuest
 from pvefleet.guests.selector import ALL_GUESTS, Candidate, Selection, Selector, SelectorError, SelectorScope, select
+from pvefleet.model.guest import Guest, GuestInventory, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import Membership, membership
+from pvefleet.model.outside_hosts import STANDING_DESCRIPTIONS
 
 _SEPARATORS = re.compile(r"[;,\s]+")
 _DEFAULT_MEMORY_MIB = 512

@@ -14,9 +14,7 @@ from collections.abc import Iterator, Mapping
 from typing import TypeVar
 
 from pvefleet.cluster.advice_facts import with_advice_facts
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import identity_of, is_another_guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.facts.agent.boot_records import TASK_HISTORY, TaskHistory
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -27,8 +25,10 @@ from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.guests.backup.hold_program import REPLACING_HOLDER
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import quorate_nodes
 
 READS = frozenset({HELD_GUESTS, OWED_STARTS, GUESTS, GUEST_CONFIGS, TASK_HISTORY})
 """Without the last two, a reused VMID or a guest that has run in the meantime is not recognized."""

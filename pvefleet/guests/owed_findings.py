@@ -15,8 +15,8 @@ from pvefleet.findings.held_guests import START_OWED
 from pvefleet.findings.rescue import FAIL_OVER
 from pvefleet.guests import owed
 from pvefleet.guests.backup.hold_findings import held_guest_findings
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 _NODE_UNREACHABLE = (
     manual_step("Power on {subject}"),

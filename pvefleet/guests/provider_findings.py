@@ -6,19 +6,18 @@ from collections.abc import Collection, Iterable, Iterator
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.advice.votes import missing_votes_fix
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import REBOOT_LOSES_QUORUM, STORAGE_GOES_DOWN
 from pvefleet.findings.drill import STORAGE_LOST_WITH_NODE
 from pvefleet.findings.totem import QUORUM_WOULD_BE_LOST
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.providers import Outage, keeps_quorum, outage_of
 from pvefleet.guests.steps.downtime import impact_line
 from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 _MOVE_QNETD = (
     manual_step("Run the QNetd server on a host outside the cluster, and set up the QDevice again with that host"),

@@ -5,14 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.quorum.state import quorum_row
 from pvefleet.cluster.quorum.votes import has_configured_quorum
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import disk_volumes
-from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -20,7 +16,10 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.section import Section
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.storage.providers import HostIndex, Provider, is_replicated_by_nodes, storage_providers
 
 READS = frozenset[Section]({GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, TRANSFER_NETWORKS, NEIGHBORS})

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import BUSY, MACHINE_STATES, RUNNING, MachineState
+from pvefleet.model.guest import GuestState
 
 
 def machine_state(facts: ClusterFacts, node: str, vmid: int) -> MachineState | None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from pvefleet.cluster.nodes.standing import Standing
-from pvefleet.cluster.report import ClusterReport, GuestState
+from pvefleet.cluster.report import ClusterReport
+from pvefleet.model.guest import GuestState
+from pvefleet.model.standing import Standing
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,13 +16,9 @@ from typing import TYPE_CHECKING, Any
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.black_box import last_seen_guests
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas import unsalvaged
 from pvefleet.cluster.replicas.model import ReplicationView, effective_target, replication_view, template_vmids
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.unreplicated import disable_command, displaced_guests
 from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import selector_for
@@ -33,10 +29,12 @@ from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.rescue import failback_command, failover_command, salvage_command
 from pvefleet.guests import ha_recoveries, old_volumes, owed
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.replicas.lost_disks import guests_without_disks
 from pvefleet.guests.replicas.state import replication_time_of
-from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guests_by_vmid
+from pvefleet.model.membership import membership, quorate_nodes
 
 if TYPE_CHECKING:
     from pvefleet.engine.outcome import Outcome

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import match_guests, unread_guest_list
 from pvefleet.guests.selector import parse
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
@@ -14,8 +13,9 @@ from pvefleet.findings.unexplained_data import UNEXPLAINED_DISKS
 from pvefleet.guests.comparison.compare import VOLUME_READS, compare_with_config
 from pvefleet.guests.comparison.findings import discrepancy_findings, doubt_findings
 from pvefleet.guests.comparison.staleness import awaits_verification
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.owed import held_guests
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 READS: Reads = VOLUME_READS
 CODES: frozenset[str] = frozenset(

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import first_volume, is_volume, split_properties
 from pvefleet.core.finding import Finding
@@ -18,6 +17,7 @@ from pvefleet.facts.guests.room import ROOM
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import FREE_SPACE_UNKNOWN, STORAGE_NEARLY_FULL
 from pvefleet.guests.replicas.state import bytes_of
+from pvefleet.model.guest import Guest
 from pvefleet.storage.operations import snapshot_allocates_full_size
 from pvefleet.storage.types import is_shared
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.nodes.thin_pools import PoolFault, stopped_storages
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.storages import storages_of
+from pvefleet.model.guest import Guest
 
 
 def unwritable_pools(facts: ClusterFacts, node: str, storages: Iterable[str]) -> list[PoolFault]:

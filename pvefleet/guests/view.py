@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.formatting import count
 from pvefleet.guests.report import GuestListReport, ListedGuest
+from pvefleet.model.guest import GuestState
 from pvefleet.views.console import shows_all_columns
 from pvefleet.views.heading import print_report_findings, read_text
 from pvefleet.views.rows import Cell, Column, print_rows

@@ -6,10 +6,10 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import VOLUMES, StorageVolumes
 from pvefleet.guests.volume_users import disk_name
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.storage.naming import Place, base_name, snapshot_pattern, snapshot_places
 from pvefleet.storage.types import Backend, type_named
 

@@ -11,12 +11,12 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 
 _FORMAT = re.compile(r"\.(?:raw|qcow2|vmdk|subvol)$")
 _SEPARATOR = re.compile(r"[,:=/\s]")

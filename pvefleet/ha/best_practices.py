@@ -10,16 +10,13 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rule_conflicts import abbreviate_names
 from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
-from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.quorum.state import quorum_row
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import local_disks
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, size
@@ -27,7 +24,6 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, HARDWARE_WATCHDOG_UNUSED, NODE_WOULD_RUN_OUT_OF_MEMORY
 from pvefleet.findings.kind import PlaceholderValue
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.guests.placement.node_fit import can_start
@@ -36,6 +32,9 @@ from pvefleet.guests.replicas.coverage import steps_before_move
 from pvefleet.ha.estimate import check_target_fit, estimate_placement, guest_size
 from pvefleet.ha.forecast import PredictedOutcome
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import Membership
 from pvefleet.storage.types import is_shared
 
 _STARTED_STATES = frozenset({None, "enabled", "started"})

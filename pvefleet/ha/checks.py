@@ -8,7 +8,6 @@ from datetime import UTC, datetime
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
-from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.nodes.health import node_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.nodes.write_failures import write_failure_findings
@@ -25,6 +24,7 @@ from pvefleet.ha.rule_compliance import RuleEvaluation, evaluate_rules
 from pvefleet.ha.rule_findings import group_findings, ha_file_findings, ha_source_findings, rule_findings
 from pvefleet.ha.status_findings import lrm_findings, manager_findings, resource_findings
 from pvefleet.ha.suspended_rules import suspended_rule_findings
+from pvefleet.model.membership import Membership, membership
 
 
 def ha_report(facts: ClusterFacts) -> HaReport:

@@ -8,7 +8,6 @@ from typing import ClassVar
 
 from pvefleet.cluster.cluster_health import offline_and_unreachable
 from pvefleet.cluster.ha_model import HaModel, build_ha_model, is_natively_disarmed
-from pvefleet.cluster.running import is_running
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -27,7 +26,6 @@ from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Reads, Section
 from pvefleet.guests import start_checks
 from pvefleet.guests.backup import standby
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.steps import guest_state
 from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import disarm_steps, impact, keep_in_place, keep_stopped, saved_states, systemd_services
@@ -35,6 +33,8 @@ from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.keep_in_place import KeptGuest
 from pvefleet.ha.resource_steps import IGNORED, STARTED, ha_manager_node, settings_of
 from pvefleet.ha.standby_gate import started_by_armed_ha, with_standby_gate
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.running import is_running
 
 
 @dataclass(frozen=True, slots=True)

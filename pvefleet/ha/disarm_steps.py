@@ -12,7 +12,6 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.releases import lacks_disarm_command
@@ -29,6 +28,7 @@ from pvefleet.findings.restart import HA_NOT_DISARMABLE
 from pvefleet.guests.steps import guest_state
 from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import saved_states, systemd_services
+from pvefleet.model.membership import membership
 
 _TRANSITION_STATES = frozenset({"migrate", "relocate", "fence", "recovery"})
 _READS = frozenset({HA})

@@ -5,23 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.ha_placement.node_selection import Capacity, NodeLoads, placement_constraints
 from pvefleet.cluster.releases import CRM_COUNTS_ALL_GUESTS_SINCE, pve_release
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import memory_mib
 from pvefleet.guests.needs import MIB
 from pvefleet.guests.placement.fit import Fit, doubt_findings
 from pvefleet.guests.placement.node_fit import can_migrate, can_recover
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome, simulate_crm
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 BASIC, STATIC = "basic", "static"
 

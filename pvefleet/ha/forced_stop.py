@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
 from pvefleet.guests.startup import shutdown_timeout, startup_of
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.guest import Guest
 
 HA_SHUTDOWN_TIMEOUT = 60
 """Seconds. HA passes this timeout for every guest, and so overrides ``startup: down=``."""

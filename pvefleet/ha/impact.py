@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.steps.copy_estimate import estimate_copy
 from pvefleet.guests.steps.downtime import LONG_SECONDS, restart_impact
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 
 def state_change_impact(*, starting: Sequence[str] = (), stopping: Sequence[str] = ()) -> tuple[str, ...]:

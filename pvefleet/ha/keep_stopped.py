@@ -11,7 +11,6 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model, is_natively_disarmed
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine.commands import Command
@@ -20,8 +19,9 @@ from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.ha.resource_steps import IGNORED, STARTED, STOPPED
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 _STARTING_STATES = (STARTED, "request_start", "request_start_balance")
 _TIMEOUT = 30.0

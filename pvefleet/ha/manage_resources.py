@@ -7,11 +7,9 @@ from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from parsers.ha_resources_cfg import HaResource
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
@@ -47,6 +45,7 @@ from pvefleet.ha.forced_stop import shutdown_finding
 from pvefleet.ha.resource_steps import DEFAULTS, DISABLED, IGNORED, STARTED, STOPPED, HaSettings, ResourceChange
 from pvefleet.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.ha.rule_steps import RuleChange
+from pvefleet.model.guest import Guest, GuestState
 
 _RUN_STATE = {GuestState.RUNNING: STARTED, GuestState.STOPPED: STOPPED}
 

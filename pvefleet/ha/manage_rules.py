@@ -9,7 +9,6 @@ from typing import ClassVar
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rule_conflicts import abbreviate_names
 from pvefleet.cluster.ha_placement.rules import resolve_rules
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.runs.report import Details, GuestMove
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
@@ -37,6 +36,7 @@ from pvefleet.ha.rule_compliance import evaluate_rules
 from pvefleet.ha.rule_findings import rule_findings
 from pvefleet.ha.rule_request import RuleRequest, requested_rule
 from pvefleet.ha.rule_settings import RuleSettings, configured_rules, require_rule_support, with_rules
+from pvefleet.model.membership import membership
 
 _MAX_RULES = 4
 READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM})

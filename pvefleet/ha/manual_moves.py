@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_placement.rule_conflicts import abbreviate_names
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
@@ -15,8 +14,9 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE
 from pvefleet.guests.placement.fit import Doubt
 from pvefleet.guests.placement.node_fit import can_migrate
-from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.guest import Guest
+from pvefleet.model.membership import quorate_nodes
 
 
 @dataclass(frozen=True, slots=True)

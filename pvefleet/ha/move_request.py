@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rule_conflicts import Constraint, kept_together
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
@@ -37,6 +36,7 @@ from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import crm_commands
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.rule_compliance import evaluate_rules
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 MIGRATE, RELOCATE = "migrate", "relocate"
 _GATE_TIMEOUT = 300.0

@@ -9,8 +9,6 @@ from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
-from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.running import has_process
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
@@ -27,7 +25,6 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.findings.guest_power import GUEST_IS_LOCKED
 from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.locks.kinds import unlock_advice
 from pvefleet.guests.steps import guest_state, pending_imports
 from pvefleet.guests.steps.diagnosis import start_diagnosis
@@ -51,6 +48,9 @@ from pvefleet.ha.resource_steps import (
 )
 from pvefleet.ha.rule_settings import require_group_support, require_rule_support
 from pvefleet.ha.rule_steps import RuleChange
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guests_by_vmid
+from pvefleet.model.running import has_process
 
 _START_TIMEOUT = 300.0
 """Seconds. The CRM picks up a resource within one or two cycles, and then its node has to start the guest."""

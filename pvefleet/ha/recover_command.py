@@ -6,9 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from pvefleet.app.change import ChangeOptions, run_change
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.runs.report import PlanReport, RunReport
 from pvefleet.core.errors import ExitCode, Refused, UsageError
@@ -21,6 +19,8 @@ from pvefleet.ha.recover_diagnosis import READS, StuckResource, diagnose_resourc
 from pvefleet.ha.recover_methods import REMOVE, recovery_methods
 from pvefleet.ha.recover_report import HaRecoveryMethod, RecoverReport
 from pvefleet.ha.status_findings import manager_findings
+from pvefleet.model.guest import GuestState
+from pvefleet.model.membership import membership
 
 _RUNS = {GuestState.RUNNING: True, GuestState.STOPPED: False}
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
@@ -34,6 +33,7 @@ from pvefleet.ha.resource_steps import HaSettings, settings_of
 from pvefleet.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.ha.rule_settings import configured_groups, configured_rules, with_group, with_rules
 from pvefleet.ha.rule_steps import RuleChange
+from pvefleet.model.guest import Guest
 
 READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM, LOCAL_VOLUMES})
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.recover_diagnosis import RuleRelaxation, StuckResource, StuckState, smallest_relaxation
 from pvefleet.ha.recover_report import HaRecoveryMethod
 from pvefleet.ha.rule_steps import RuleChange, describe_rule
+from pvefleet.model.guest import GuestState
 
 KEEP, RESTART, STOP, WIDEN, REMOVE = "keep", "restart", "stop", "widen", "remove"
 

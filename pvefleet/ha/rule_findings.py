@@ -9,7 +9,6 @@ from typing import Any
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
-from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -31,6 +30,7 @@ from pvefleet.findings.ha import (
 )
 from pvefleet.ha.report import Compliance
 from pvefleet.ha.rule_compliance import RuleEvaluation
+from pvefleet.model.membership import Membership
 
 
 def rule_findings(view: HaModel, evaluations: Sequence[RuleEvaluation], members: Membership) -> Iterator[Finding]:

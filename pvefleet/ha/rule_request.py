@@ -9,11 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.ha_placement.rule_kinds import RuleKind
 from pvefleet.cluster.ha_placement.rules import all_constraints
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import NEGATIVE_RULES_SINCE, pve_release
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
@@ -25,6 +23,8 @@ from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import Selector, TermKind, parse
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.ha.rule_settings import NEGATIVE, RuleSettings
+from pvefleet.model.guest import Guest
+from pvefleet.model.membership import membership
 
 
 @dataclass(frozen=True, slots=True)

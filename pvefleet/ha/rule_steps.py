@@ -23,7 +23,6 @@ from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha.rule_settings import (
     NEGATIVE,
@@ -34,6 +33,7 @@ from pvefleet.ha.rule_settings import (
     with_group,
     with_rules,
 )
+from pvefleet.model.guest_inventory import guest_inventory
 
 READS = frozenset({HA})
 _COMMAND_TIMEOUT = 30.0

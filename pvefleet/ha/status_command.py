@@ -6,7 +6,6 @@ from dataclasses import replace
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -28,6 +27,7 @@ from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.report import HaReport
 from pvefleet.ha.status_selection import limit_to_guests
+from pvefleet.model.membership import membership
 
 _GUEST_SECTIONS = (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG)
 """Sections that only read files. The status of storages can take seconds to read and is left to ``cluster.check``."""

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
 from pvefleet.cluster.ha_placement.rule_conflicts import Constraint
-from pvefleet.cluster.membership import is_standalone_host
 from pvefleet.core.advice import Fix, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -40,6 +39,7 @@ from pvefleet.ha.report import HaNodeRow, HaServiceRow, Maintenance, ManagerStat
 from pvefleet.ha.report_rows import guest_exists, manager_state, node_rows
 from pvefleet.ha.rule_compliance import RuleEvaluation
 from pvefleet.ha.stopped_services import CRM, LRM, WATCHDOG_MUX, start_services_fix, stopped_units
+from pvefleet.model.membership import is_standalone_host
 
 FENCE_SECONDS = 200.0
 """Fencing takes up to two minutes, or just over three if the failed node was the master. Longer indicates a fault."""

@@ -8,10 +8,10 @@ from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.findings import uncertain_match_findings
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.selector import Selector, select
 from pvefleet.ha.report import HaReport
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 def limit_to_guests(report: HaReport, facts: ClusterFacts, selector: Selector) -> HaReport:

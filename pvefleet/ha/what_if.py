@@ -6,12 +6,9 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, ha_model_for_forecast
 from pvefleet.cluster.ha_placement.rule_conflicts import abbreviate_names
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields, live_state_finding
 from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import Refused, UsageError
@@ -20,7 +17,6 @@ from pvefleet.core.formatting import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY, REMAINING_NODES_LOSE_QUORUM
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
 from pvefleet.guests.provider_findings import explain_lost_quorum, lost_storage_findings
@@ -34,6 +30,9 @@ from pvefleet.ha.rule_request import RuleRequest, requested_rule, resolve_node_n
 from pvefleet.ha.rule_settings import configured_rules, require_rule_support, with_rules
 from pvefleet.ha.rule_steps import describe_rule
 from pvefleet.ha.what_if_report import GuestForecast, NodeForecast, WhatIfReport
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import membership
 
 _ASSUMPTIONS = "assumes that nothing else fails, every guest starts, and no HA commands are issued"
 _SCHEDULER_NOTES = {

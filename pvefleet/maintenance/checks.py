@@ -6,15 +6,12 @@ from collections.abc import Sequence
 
 from parsers.manager_status import ServiceStatus
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import COMMANDS_WAKE_CRM_SINCE, pve_release
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, blocked, failed_permanently, first_unmet, unmet
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.guest_marks import lock_holding_tasks, marked_guest
 from pvefleet.guests.steps.guest_state import stopped_guests_blocker
@@ -23,6 +20,9 @@ from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.report import Maintenance
 from pvefleet.ha.report_rows import active_resources_on, node_rows
 from pvefleet.migration.destination import Migration, MigrationMode, destination
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guests_by_vmid
+from pvefleet.model.membership import membership
 
 _MAX_NAMED = 5
 _MIGRATION_TASKS = ("qmigrate", "vzmigrate")

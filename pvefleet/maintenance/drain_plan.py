@@ -6,10 +6,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.node_selection import placement_constraints
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, blocked, unmet
 from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
@@ -20,7 +18,6 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.transfer_watch import STALL_SECONDS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE, HA_NOT_PROCESSING_COMMANDS
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.prerequisites import migration_doubts
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.provider_findings import planned_storage_impact
@@ -39,6 +36,9 @@ from pvefleet.maintenance.options import DrainOptions
 from pvefleet.migration import destination
 from pvefleet.migration.destination import Migration
 from pvefleet.migration.guest_remedies import remedies
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership
 
 READS, PLAN_READS = destination.READS, destination.PLAN_READS
 _MAX_NAMED = 5

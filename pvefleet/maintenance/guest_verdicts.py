@@ -13,12 +13,8 @@ from functools import partial
 
 from parsers.ha_resources_cfg import HaResource
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.volumes import first_volume, split_properties
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -27,9 +23,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import cluster_storages
 from pvefleet.failover.decision import NotMoved
 from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.fit import Doubt, Fit, doubt_findings
-from pvefleet.guests.steps.gates import eligible_target_nodes, quorate_nodes
+from pvefleet.guests.steps.gates import eligible_target_nodes
 from pvefleet.ha.estimate import BASIC, STATIC, estimate_placement, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
 from pvefleet.ha.resource_steps import STARTED, STOPPED, HaSettings, settings_of
@@ -40,6 +35,10 @@ from pvefleet.maintenance.rule_choice import choose_rules
 from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
 from pvefleet.migration.migrate_and_failback import migration_row
 from pvefleet.migration.plan import largest_first, open_doubts, place_guest
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership, quorate_nodes
 from pvefleet.storage.types import is_shared
 
 SHUT_DOWN, OFF = "shut down", "off, stays"

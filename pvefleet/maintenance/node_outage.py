@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator, Sequence
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.advice.votes import missing_votes_fix
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum import votes
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.core.advice import Fix, pvefleet_step
@@ -20,6 +19,7 @@ from pvefleet.findings.drain import REBOOT_LOSES_QUORUM, RUNNING_ON_TARGET_NODE
 from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.drain_plan import findings_in_turn
 from pvefleet.maintenance.options import DrainOptions
+from pvefleet.model.membership import membership
 
 _DELAY_SECONDS = 3
 """The delay in seconds before a node goes down, so that the SSH session that requested it can end first."""

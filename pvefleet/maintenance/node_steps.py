@@ -35,7 +35,6 @@ from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.steps import gates, guest_state
 from pvefleet.guests.steps.diagnosis import evacuation_diagnosis
@@ -48,6 +47,8 @@ from pvefleet.maintenance.guest_verdicts import Medium
 from pvefleet.migration.destination import Migration
 from pvefleet.migration.migrate_and_failback import Migrate
 from pvefleet.migration.steps import MoveOptions
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import quorate_nodes
 
 HA_READS = frozenset({HA})
 _FITS = frozenset({GUESTS, HA, ROOM, *REPLICA_READS})
@@ -85,7 +86,7 @@ def maintenance_step(premise: DrainPlan, *, ended_by: ActionStep | None = None) 
 def no_stale_import_on_targets(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check every node to which HA could migrate a guest of *node*. In a rolling run, the plan may be hours old."""
     leaving = [vmid for vmid, (owner, _) in build_ha_model(facts).guests.value.items() if owner == node]
-    targets = (member.name for member in gates.quorate_nodes(facts) if member.name != node)
+    targets = (member.name for member in quorate_nodes(facts) if member.name != node)
     return no_stale_import(facts, places=((target, vmid) for target in targets for vmid in leaving))
 
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import STORAGE_REPLICAS_NOT_CHECKED
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.provider_findings import planned_quorum_findings, planned_storage_findings, running_dependents
 from pvefleet.guests.providers import Outage, current_providers, disk_storages, outage_of
 from pvefleet.maintenance.guest_verdicts import GuestVerdicts
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 def outage_findings(facts: ClusterFacts, node: str, verdicts: GuestVerdicts, *, powers_off: bool) -> Iterator[Finding]:

@@ -12,10 +12,10 @@ from pvefleet.cluster.ha_placement.rules import resolve_rules
 from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.node_fit import can_recover
 from pvefleet.ha.estimate import move_findings
 from pvefleet.ha.suspended_rules import SuspendedRule, split_comment, with_suspended
+from pvefleet.model.guest_inventory import guest_inventory
 
 Rules = tuple[SuspendedRule, ...]
 

@@ -10,7 +10,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_placement.rules import all_constraints
 from pvefleet.cluster.runs.report import Details, GuestMove
@@ -28,7 +27,6 @@ from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.guests.backup.other_site import site_held_for
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.fit import doubt_findings
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.steps import gates, guest_state, pending_imports
@@ -48,6 +46,8 @@ from pvefleet.migration import migrate_and_failback
 from pvefleet.migration.destination import Migration, MigrationMode
 from pvefleet.migration.migrate_and_failback import Migrate, migration_row
 from pvefleet.migration.plan import MigrationPlan, migration_plan
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,6 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.running import guest_processes
 from pvefleet.cluster.verdict import MET, Blocker, Verdict, blocked, unmet
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.program import PROGRAM
@@ -14,12 +13,13 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
-from pvefleet.guests.inventory import CONSOLE_TASKS, guests_by_vmid
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.guest_marks import lock_holding_tasks, marked_guest
 from pvefleet.migration import destination
 from pvefleet.migration.destination import Migration, MigrationMode
 from pvefleet.migration.plan import largest_first, place_guest
+from pvefleet.model.guest_inventory import CONSOLE_TASKS, guests_by_vmid
+from pvefleet.model.running import guest_processes
 
 READS = frozenset({GUESTS, GUEST_MARKS, HA})
 _BULK_TASKS = ("stopall", "migrateall")

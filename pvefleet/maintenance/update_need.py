@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any
 
 from parsers.apt_get_s import PackageChange, Upgrade
-from pvefleet.cluster.membership import is_standalone_host
 from pvefleet.cluster.runs.package_report import NodePackages
 from pvefleet.cluster.runs.report import SKIPPED, Details
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
@@ -25,6 +24,7 @@ from pvefleet.facts.host.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, U
 from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import REBOOT_NOT_NEEDED
 from pvefleet.maintenance import update_packages
+from pvefleet.model.membership import is_standalone_host
 
 READS = update_packages.READS | {NEXT_BOOT, LISTS_AGE}
 _KERNEL_PACKAGE = re.compile(r"(?:proxmox|pve)-kernel-([0-9].*-pve)(?:-signed)?")

@@ -14,7 +14,6 @@ from typing import ClassVar
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.advice.votes import missing_votes_fix
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import is_standalone_host
 from pvefleet.cluster.quorum import qdevice, votes
 from pvefleet.cluster.quorum.timers import cluster_timers
 from pvefleet.cluster.runs.report import Details
@@ -44,12 +43,13 @@ from pvefleet.findings.ha import NO_CRM_MASTER
 from pvefleet.findings.node import UNREACHABLE_BUT_MEMBER
 from pvefleet.findings.quorum import QUORUM_LOST
 from pvefleet.findings.restart import RESTART_LOSES_QUORUM, RESTART_WATCHDOG_ARMED
-from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
 from pvefleet.guests.steps import guest_state
 from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.maintenance import boot_gate, update_need, update_packages
+from pvefleet.model.guest_inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.model.membership import is_standalone_host
 
 _GATE_TIMEOUT = 900.0
 """Seconds to wait for a backup or a migration to end."""

@@ -7,11 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.network.addresses import find_own_address, own_addresses
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.nodes.ssh_trust import may_log_in
-from pvefleet.cluster.nodes.standing import cluster_conf, restrict_to_nodelist
 from pvefleet.cluster.report import LinkState
 from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.node import Node, Outcome
@@ -19,6 +17,8 @@ from pvefleet.corosync.link_edit import link_port
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.membership.preflight_records import Candidate, LinkEnd, Pair, Pairs, Participant, Path
+from pvefleet.model.membership import membership
+from pvefleet.model.standing import cluster_conf, restrict_to_nodelist
 from pvefleet.node_runtime.programs import python_program
 
 LISTEN_SECONDS = 8.0

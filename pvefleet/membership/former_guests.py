@@ -8,7 +8,6 @@ from enum import Enum, auto
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.nodes.separated import has_kept_cluster_files
-from pvefleet.cluster.nodes.standing import cluster_conf
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool, unavailable_pool
 from pvefleet.cluster.replicas.volumes import dataset_of, local_disks
@@ -26,6 +25,7 @@ from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas.lost_disks import datasets_of_guest, guests_without_disks
 from pvefleet.guests.storages import volumes_of
 from pvefleet.membership.join_premise import InheritedGuests
+from pvefleet.model.standing import cluster_conf
 from pvefleet.storage.types import is_sharing_unknown
 
 DISK_SECTIONS = (GUEST_CONFIGS, REPLICATION)

@@ -15,7 +15,6 @@ from typing import ClassVar
 
 from parsers.corosync_conf import ConfQdevice
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.quorum.qdevice import algorithm_suits_node_count
 from pvefleet.cluster.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.cluster.runs import detached_tasks as detached
@@ -50,6 +49,7 @@ from pvefleet.membership.join_premise import InheritedGuests, JoinPremise, Newco
 from pvefleet.membership.join_scripts import key_without_comment, member_options
 from pvefleet.membership.preflight_records import Candidate, Pairs
 from pvefleet.membership.qdevice_steps import remove_qdevice_step, setup_precheck_commands, setup_qdevice_step
+from pvefleet.model.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 
 _POLL_TIMEOUT = 5.0
 _READS = frozenset({PREFLIGHT, TASKS})

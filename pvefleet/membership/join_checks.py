@@ -10,10 +10,8 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
 from pvefleet.cluster.nodes.separated import separated_nodes
-from pvefleet.cluster.nodes.standing import Standing, node_standing, restrict_to_nodelist
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.finding import Finding, Severity
@@ -22,6 +20,8 @@ from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.findings.joining import JOIN_WILL_RESUME, LOGIN_PUBLIC_KEY_UNKNOWN, ONLY_MEMBER_MAY_SELF_FENCE
 from pvefleet.membership import preflight, preflight_network, preflight_node, removal
 from pvefleet.membership.preflight_records import Candidate, Pairs
+from pvefleet.model.membership import membership
+from pvefleet.model.standing import Standing, node_standing, restrict_to_nodelist
 
 JOIN_TASK = "join"
 """Name of the detached task on the joining node."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
@@ -14,9 +13,10 @@ from pvefleet.facts.guests.machine_states import is_onboot
 from pvefleet.facts.section import Reads
 from pvefleet.guests.backup import standby
 from pvefleet.guests.comparison.compare import INSTANCE_READS, compare_with_config
-from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.outside_nodes import guest_identifiers
-from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.outside_guests import guest_identifiers
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 
 READS: Reads = INSTANCE_READS | standby.READS
 

@@ -8,8 +8,6 @@ from pathlib import Path
 
 from pvefleet.app.change import ProcedureWithFacts
 from pvefleet.app.polling import start_poll
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.standing import cluster_conf, nodes_of_unknown_standing, without_unjoined_nodes
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import NodeEntry
@@ -27,6 +25,8 @@ from pvefleet.membership.join import JoinCluster, Transport
 from pvefleet.membership.preflight_command import require_cluster, run_connectivity_test
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.membership.reset import ResetNode
+from pvefleet.model.membership import membership
+from pvefleet.model.standing import cluster_conf, nodes_of_unknown_standing, without_unjoined_nodes
 
 
 def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> ProcedureWithFacts:

@@ -11,17 +11,9 @@ from dataclasses import replace
 from parsers.corosync_conf import CorosyncConf, Section
 from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.network.links import link_findings, link_rows
 from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
 from pvefleet.cluster.nodes.separated import separated_nodes
-from pvefleet.cluster.nodes.standing import (
-    Standing,
-    cluster_conf,
-    node_standing,
-    nodes_of_unknown_standing,
-    restrict_to_nodelist,
-)
 from pvefleet.cluster.quorum.authkeys import authkey_findings
 from pvefleet.cluster.quorum.qdevice import configured_qdevice_votes
 from pvefleet.core.finding import Finding
@@ -50,6 +42,14 @@ from pvefleet.guests.placement.transfer_fit import transfer_network_findings
 from pvefleet.membership import preflight_network, preflight_node
 from pvefleet.membership.former_guests import former_guest_findings
 from pvefleet.membership.preflight_records import Candidate, Pairs
+from pvefleet.model.membership import membership
+from pvefleet.model.standing import (
+    Standing,
+    cluster_conf,
+    node_standing,
+    nodes_of_unknown_standing,
+    restrict_to_nodelist,
+)
 
 
 def preflight_findings(

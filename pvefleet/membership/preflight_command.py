@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from pvefleet.cluster.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.report import SuiteTest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import node_key
@@ -20,6 +19,7 @@ from pvefleet.membership.connectivity import select_participants, supplement_fro
 from pvefleet.membership.former_guests import DISK_SECTIONS
 from pvefleet.membership.preflight_records import Candidate, Pairs, PreflightReport
 from pvefleet.membership.preflight_report import preflight_report
+from pvefleet.model.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 
 
 def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -> PreflightReport:

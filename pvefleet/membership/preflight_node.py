@@ -6,10 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.network.addresses import find_own_address, own_addresses, parse_address
 from pvefleet.cluster.nodes.separated import has_kept_cluster_files
-from pvefleet.cluster.nodes.standing import Standing, node_standing
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
@@ -38,6 +36,8 @@ from pvefleet.findings.preflight import (
 from pvefleet.membership.former_guests import former_guest_findings, overwritten_data_findings
 from pvefleet.membership.preflight_records import Candidate
 from pvefleet.membership.separated_guests import rejoin_steps
+from pvefleet.model.membership import in_no_cluster
+from pvefleet.model.standing import Standing, node_standing
 from pvefleet.storage.types import local_location
 
 Links = Mapping[int, Mapping[str, str]]

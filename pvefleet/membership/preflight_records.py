@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.cluster.report import ClusterReport, LinkAddress, SuiteTest
 from pvefleet.core.finding import Severity
 from pvefleet.core.program import PROGRAM
 from pvefleet.findings.preflight import NO_QUORUM_UNTIL_SECOND_NODE
+from pvefleet.model.standing import Standing
 
 SLOW_LINK_MS = 5.0
 """The round-trip time in milliseconds from which a link is too slow for corosync."""

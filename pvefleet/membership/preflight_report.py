@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.nodes.ssh_trust import host_key_findings
-from pvefleet.cluster.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.report import LinkAddress, SuiteOutcome, SuiteTest
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.finding import Finding
@@ -17,6 +16,7 @@ from pvefleet.findings.preflight import ACCEPTANCE_TEST_FAILS
 from pvefleet.membership import join_checks as joining
 from pvefleet.membership import preflight, preflight_network
 from pvefleet.membership.preflight_records import Candidate, Pairs, PreflightReport, PreflightRow
+from pvefleet.model.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 
 
 def preflight_report(

@@ -9,9 +9,9 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.core.formatting import count
 from pvefleet.membership.preflight_records import SLOW_LINK_MS, Pair, Path, PreflightReport, PreflightRow
+from pvefleet.model.standing import Standing
 from pvefleet.views.console import max_table_width, print_table
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_heading

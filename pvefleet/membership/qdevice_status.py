@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum.qdevice import qdevice_row
 from pvefleet.cluster.report import ClusterReport, QdeviceRow
 from pvefleet.cluster.report_fields import common_fields
@@ -13,6 +12,7 @@ from pvefleet.facts.quorum.qnetd import QnetdFacts
 from pvefleet.findings.architecture import EVEN_VOTES, QDEVICE_VOTES_MISMATCH, TWO_NODES_WITHOUT_QDEVICE
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.membership import qnetd_checks
+from pvefleet.model.membership import membership
 from pvefleet.status.design_checks import architecture_findings
 from pvefleet.status.reports import status_findings
 

@@ -6,10 +6,9 @@ from collections.abc import Sequence
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.nodes.standing import check_cluster_nodes
 from pvefleet.cluster.quorum.qdevice import is_qdevice_voting
 from pvefleet.cluster.runs.detached_tasks import is_not_running, not_failed
-from pvefleet.cluster.verdict import Check
+from pvefleet.cluster.verdict import Check, check_cluster_nodes
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, Revert

@@ -5,8 +5,6 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterator, Sequence
 
-from pvefleet.cluster.membership import newest_corosync_conf
-from pvefleet.cluster.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.quorum.qdevice import is_qdevice_voting
 from pvefleet.cluster.runs.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
@@ -30,6 +28,8 @@ from pvefleet.findings.qdevice import (
     QNETD_USED_BY_OTHERS,
 )
 from pvefleet.membership.removal import is_qdevice_removed
+from pvefleet.model.membership import newest_corosync_conf
+from pvefleet.model.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 
 _NO_FACTS = QnetdFacts("", ())
 _SERVICE = "corosync-qnetd"

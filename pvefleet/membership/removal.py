@@ -6,15 +6,15 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import in_no_cluster, is_in_nodelist, membership, newest_corosync_conf
 from pvefleet.cluster.nodes.references import find_node_references, is_ssh_key_of
-from pvefleet.cluster.nodes.standing import Standing, node_standing
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.quorum.qdevice import algorithm_suits_node_count, configured_qdevice_votes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.mentions import MENTIONS
+from pvefleet.model.membership import in_no_cluster, is_in_nodelist, membership, newest_corosync_conf
+from pvefleet.model.standing import Standing, node_standing
 
 
 def restrict_to_nodes(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:

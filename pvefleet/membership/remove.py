@@ -13,7 +13,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import newest_corosync_conf
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.quorum import votes
 from pvefleet.cluster.quorum.timers import cluster_timers
@@ -39,7 +38,6 @@ from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
 from pvefleet.findings.removal import LEAVING_NODE_HAS_GUESTS, LEAVING_NODE_IS_REPLICA_TARGET
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.provider_findings import planned_storage_findings, running_dependents
 from pvefleet.guests.providers import outage_of
@@ -63,6 +61,8 @@ from pvefleet.membership.remove_drain import (
 )
 from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.migration.migrate_and_failback import migration_row
+from pvefleet.model.guest_inventory import guests_by_vmid
+from pvefleet.model.membership import newest_corosync_conf
 from pvefleet.node_runtime.scripts import shell_script
 
 _SHUTDOWN_TIMEOUT = 300.0

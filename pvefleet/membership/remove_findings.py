@@ -7,10 +7,8 @@ from dataclasses import replace
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import is_in_nodelist
 from pvefleet.cluster.nodes import references as node_references
 from pvefleet.cluster.nodes.separated import separated_nodes
-from pvefleet.cluster.nodes.standing import Standing, node_standing
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
@@ -44,6 +42,8 @@ from pvefleet.findings.rescue import failover_command
 from pvefleet.guests.replicas import last_copy
 from pvefleet.membership import removal
 from pvefleet.membership.remove_drain import incoming_jobs
+from pvefleet.model.membership import is_in_nodelist
+from pvefleet.model.standing import Standing, node_standing
 
 _DRAIN = (
     pvefleet_step(

@@ -8,7 +8,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.access.prepare.local_key import KEYS_DIR
-from pvefleet.cluster.membership import is_in_nodelist
 from pvefleet.cluster.nodes.separated import separated_nodes
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
@@ -36,6 +35,7 @@ from pvefleet.membership.removal import guests_owned_by
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.membership.separated_guests import guest_confs, release_steps
+from pvefleet.model.membership import is_in_nodelist
 from pvefleet.node_runtime.revert_timer import ARM_RUN_TIMER
 from pvefleet.node_runtime.scripts import shell_script
 

@@ -6,9 +6,7 @@ from collections.abc import Collection, Iterator
 
 from parsers.guest_conf import GuestConf
 from parsers.pmxcfs_vmlist import VmListEntry
-from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.nodes.separated import separated_nodes
-from pvefleet.cluster.nodes.standing import Standing, cluster_conf, node_standing
 from pvefleet.cluster.quorum.expected_votes import online_nodes
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
@@ -33,11 +31,13 @@ from pvefleet.findings.separation import (
     STILL_A_MEMBER,
     STILL_IN_NODELIST,
 )
-from pvefleet.guests.outside_nodes import same_guest
 from pvefleet.membership.join_checks import login_works
 from pvefleet.membership.kept_guests import other_instances
 from pvefleet.membership.removal import is_node_quorate
 from pvefleet.membership.separated_guests import guest_confs, shutdown_steps
+from pvefleet.model.membership import in_no_cluster
+from pvefleet.model.outside_guests import same_guest
+from pvefleet.model.standing import Standing, cluster_conf, node_standing
 from pvefleet.storage.types import is_local
 
 RESET_TASK = "reset"

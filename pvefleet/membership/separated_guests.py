@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterator
 from shlex import quote
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
@@ -17,8 +16,9 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.findings.joining import DO_NOT_DESTROY
-from pvefleet.guests.outside_nodes import same_guest
 from pvefleet.membership.removal import guests_owned_by
+from pvefleet.model.outside_guests import same_guest
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 
 
 def guest_confs(node: NodeFacts) -> dict[tuple[int, str], GuestConf | None]:

@@ -11,14 +11,11 @@ from operator import ne
 
 from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.releases import CONNTRACK_SINCE, release_of
 from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, effective_target
 from pvefleet.cluster.replicas.target_only import Pool, pool_of, unavailable_for_guest
 from pvefleet.cluster.replicas.unavailable_pools import UnavailablePool
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.storage import write_problem_fix
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
@@ -59,6 +56,8 @@ from pvefleet.guests.steps import guest_lanes
 from pvefleet.guests.steps.copy_estimate import estimate_copy
 from pvefleet.guests.steps.downtime import CopyEstimate
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest, GuestState
 from pvefleet.replication import run_checks
 
 READS = frozenset({BANDWIDTH_LIMITS, GUESTS, HA, TRANSFER_NETWORKS, ROOM, *REPLICA_READS, *guest_lanes.READS})

@@ -15,11 +15,12 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.guests import owed
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.owed_steps import forget_failover_step
 from pvefleet.guests.selector import parse, select
-from pvefleet.guests.steps.gates import format_vmids, quorate_nodes
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import quorate_nodes
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.runs.storage import write_problem_fix
 from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, remark, run_next
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, with_program_name
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.placement.fit import Fit
 from pvefleet.guests.placement.node_fit import can_migrate, can_recover
 from pvefleet.guests.placement.prerequisites import migration_obstacles
@@ -24,6 +22,8 @@ from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.ha.crm_commands import resource_accepts_commands
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 _MAX_REMEDIES = 12
 _MAX_GUESTS = 100

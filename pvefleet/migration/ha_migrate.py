@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.engine.lanes import Lane
@@ -14,7 +13,6 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.prerequisites import migration_doubts
 from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.provider_findings import guest_stop_findings
@@ -26,6 +24,8 @@ from pvefleet.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.migration.destination import PLAN_READS, MigrationMode, destination
 from pvefleet.migration.guest_remedies import obstacle_fix
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 _RELOCATE_FIX = (
     pvefleet_step(

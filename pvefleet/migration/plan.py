@@ -6,8 +6,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.advice import suggest
@@ -18,7 +16,6 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import why_left_to_ha
 from pvefleet.failover.decision import NotMoved
 from pvefleet.failover.from_replica import ReplicaRecovery
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import memory_mib, selector_scope
 from pvefleet.guests.placement.fit import Doubt, Fit, doubt_findings
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
@@ -29,6 +26,9 @@ from pvefleet.ha.crm_commands import crm_accepts_commands, resource_accepts_comm
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,10 +16,10 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.replicas.jobs import JobSettings, next_job_id, settings_of
 from pvefleet.guests.selector import Lookup, parse
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 @dataclass(frozen=True, slots=True)

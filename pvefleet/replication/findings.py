@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.advice_facts import with_advice_facts
-from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.replicas.model import JobPlace, ReplicationView, effective_target, schedule_of
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
@@ -45,6 +44,7 @@ from pvefleet.findings.replication import (
     SCHEDULE_MISLEADING,
 )
 from pvefleet.guests.replicas.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
+from pvefleet.model.membership import Membership
 from pvefleet.replication.report import JobRow, JobState, NextRun
 from pvefleet.replication.rows import try_parse_schedule, why_job_cannot_run
 from pvefleet.replication.schedule_description import never_occurs, schedule_pitfalls

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.replicas.model import replication_view, schedule_of
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.replication import JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK
+from pvefleet.model.membership import membership
 from pvefleet.replication.findings import configuration_findings, file_findings
 from pvefleet.replication.report import ConfiguredJob, ReplicationListReport
 from pvefleet.replication.rows import try_parse_schedule

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from pvefleet.cluster.black_box import last_seen_findings
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
-from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.nodes.health import node_findings
 from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
 from pvefleet.cluster.nodes.separated import separated_nodes
@@ -41,6 +40,7 @@ from pvefleet.guests.backup.hold_findings import held_guest_findings
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.replicas.coverage import coverage_findings
 from pvefleet.guests.rescue_findings import advice_for_jobs, with_way_back
+from pvefleet.model.membership import Membership, membership
 from pvefleet.replication.findings import configuration_findings, file_findings, job_findings, source_findings
 from pvefleet.replication.report import JobRow, JobState, JobStateCount, ReplicationReport, ReplicationSummary
 from pvefleet.replication.rows import job_rows

@@ -12,9 +12,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.quorum.timers import cluster_timers
@@ -46,7 +44,6 @@ from pvefleet.findings.output import SOURCE_NOT_RECORDED
 from pvefleet.findings.restore_tests import LAST_RESTORE_TEST_FAILED
 from pvefleet.guests.backup.backups import newest_backups
 from pvefleet.guests.backup.restore_tests import is_test_guest, last_conclusive_test
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
@@ -54,11 +51,13 @@ from pvefleet.guests.placement.node_fit import can_recover
 from pvefleet.guests.placement.target_node import TargetNode, target_node
 from pvefleet.guests.provider_findings import explain_lost_quorum, lost_storage_findings
 from pvefleet.guests.providers import current_providers, keeps_quorum, outage_of
-from pvefleet.guests.steps.gates import quorate_nodes
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.manual_moves import undecided_targets
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.what_if_report import GuestForecast
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership, quorate_nodes
 from pvefleet.recovery.guest_restore.decide import starts_after_node_failure
 from pvefleet.runbooks.drill_backups import BackupSource, remaining_backups, restore_obstacles, why_backups_are_unknown
 from pvefleet.runbooks.drill_fixes import BACKUP_TOO_OLD, BLOCKER_FIXES, START_TOO_LATE, replication_fix

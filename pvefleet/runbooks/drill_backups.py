@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import local_disks
 from pvefleet.facts.backup.backups import BACKUPS, RestorePoint, Verification
@@ -17,6 +15,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.forecast import start_obstacles
 from pvefleet.guests.backup.backups import disks_outside_backup, job_coverage, newest_backups
 from pvefleet.guests.placement.fit import Need
+from pvefleet.model.guest import Guest
+from pvefleet.model.membership import membership
 from pvefleet.runbooks.drill_providers import StorageLoss
 from pvefleet.storage.types import is_shared
 

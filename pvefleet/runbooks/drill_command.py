@@ -9,7 +9,6 @@ from functools import partial
 
 from pvefleet.app.change import run_context_for
 from pvefleet.app.standalone import require_cluster
-from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import Policy, node_key
@@ -21,6 +20,7 @@ from pvefleet.facts.backup.trials import RESTORE_TESTS
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.model.membership import membership
 from pvefleet.recovery.guest_restore.choice import Choice
 from pvefleet.recovery.guest_restore.choice_command import find_backups
 from pvefleet.recovery.guest_restore.options import RestoreOptions

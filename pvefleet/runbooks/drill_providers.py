@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.providers import Outage, outage_of
+from pvefleet.model.guest import Guest
 from pvefleet.runbooks.drill_report import DrillMethod, GuestDrill
 
 _MOVED = (DrillMethod.HA, DrillMethod.FAILOVER)

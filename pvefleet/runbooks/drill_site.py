@@ -6,11 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.advice import Fix
 from pvefleet.core.errors import Refused
@@ -27,10 +25,12 @@ from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.findings.kind import Kind, PlaceholderValue
 from pvefleet.guests.backup.restore_points import restore_points
 from pvefleet.guests.backup.restore_tests import last_test_of_config
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import membership
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup, newest_points
 from pvefleet.recovery.guest_restore.decide import Decision, decide_restore

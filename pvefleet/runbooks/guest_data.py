@@ -6,11 +6,11 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.backup.backups import newest_backups
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest_inventory import guest_inventory
 
 _DISK_KEY = re.compile(r"(?:ide|sata|scsi|virtio)[0-9]+|rootfs")
 _GUEST_VOLUME = re.compile(r"(?P<parent>.+)/(?P<name>(?:vm|subvol)-(?P<vmid>[0-9]+)-[^/]+)")

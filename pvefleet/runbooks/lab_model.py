@@ -10,18 +10,17 @@ from typing import Any
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import ceph_health
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.replicas.model import effective_target, replication_view
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.storage.types import is_local_zfs, is_shared
 
 LabRequest = tuple[str, ...]

@@ -7,15 +7,15 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry, Standby
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.backup import other_site
 from pvefleet.guests.backup.restore_tests import guest_identity
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.startup import start_rank
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.native import native_commands
 from pvefleet.recovery.guest_restore.originals import detached_disks

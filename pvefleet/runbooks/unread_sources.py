@@ -11,8 +11,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import fields, is_dataclass
 from typing import Any
 
-from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.backup.takeovers import TAKEOVERS
@@ -29,7 +27,9 @@ from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.runbooks import RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.runbooks.runbook import ParameterKind, Runbook
 
 _Failure = tuple[str, str]

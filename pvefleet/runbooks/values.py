@@ -9,12 +9,9 @@ from typing import Any
 
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.black_box import last_seen_guests
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.replicas.model import effective_target, replication_view
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.unreplicated import displaced_guests, endangered_by_rejoin, failback_enabled, failback_group
 from pvefleet.core.inventory import NodeEntry
@@ -24,13 +21,15 @@ from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover.decide import decide_default_failover
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.rescue import moved_guests
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startup_of
 from pvefleet.guests.steps import import_commands
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_storage, zfs_volumes
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from statistics import median_low
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.machine import Machine
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
 from pvefleet.snapshots.listing import MAX_CLOCK_SKEW, future_findings, taken_at
 
 

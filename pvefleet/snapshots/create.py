@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, ClassVar
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import Check, is_blocked
@@ -37,13 +36,14 @@ from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.snapshots import SNAPSHOT_NAME_TAKEN_ON_DISK, SNAPSHOTS_UNSUPPORTED
 from pvefleet.guests.ceph_pools import full_pool_findings
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selection import SelectedGuests, require_guest_list, select_guests
 from pvefleet.guests.steps import guest_marks
 from pvefleet.guests.steps.diagnosis import guest_diagnosis
 from pvefleet.guests.steps.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.guests.storages import full_storage_findings
 from pvefleet.guests.thin_pools import disk_writes, unwritable_pool_findings
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.snapshots import snapshot_guests
 from pvefleet.snapshots.naming import label_of, unique_name
 from pvefleet.snapshots.node_tasks import queue_snapshot

@@ -7,11 +7,8 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from typing import ClassVar
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.nodes.thin_pools import PoolFault
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, is_blocked, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
@@ -53,6 +50,8 @@ from pvefleet.guests.steps import guest_marks
 from pvefleet.guests.steps.diagnosis import guest_diagnosis
 from pvefleet.guests.steps.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.guests.thin_pools import unwritable_pools_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest, GuestState
 from pvefleet.replication import run_checks
 from pvefleet.replication.run import run_job_step
 from pvefleet.snapshots import clocks, delete_checks, references, snapshot_guests

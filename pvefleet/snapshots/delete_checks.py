@@ -8,8 +8,6 @@ from datetime import UTC, tzinfo
 from fnmatch import fnmatchcase
 
 from parsers.guest_conf import GuestSnapshot
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -34,6 +32,8 @@ from pvefleet.guests.replicas.snapshot_disks import (
     snapshots_on_all_disks,
 )
 from pvefleet.guests.storages import volumes_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
 from pvefleet.node_runtime.allow_list.guests import asks_to_keep
 from pvefleet.replication.run_checks import last_failure, run_blocker_findings
 from pvefleet.snapshots import volume_orphans

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.nodes.outside_hosts import without_outside_disks
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, SNAPSHOT_DESCRIPTIONS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.volumes import VOLUMES
@@ -10,6 +9,7 @@ from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import read_for_selector
 from pvefleet.guests.selector import parse
+from pvefleet.model.outside_hosts import without_outside_disks
 from pvefleet.snapshots.listing import snapshot_list
 from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.snapshots.report import OrphansReport, SnapshotListReport

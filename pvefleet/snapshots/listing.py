@@ -9,7 +9,6 @@ from functools import lru_cache
 from itertools import pairwise
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -17,6 +16,7 @@ from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
 from pvefleet.findings.guests import BACKUP_SNAPSHOT_LEFT, SNAPSHOT_TREE_BROKEN, SNAPSHOTS_DATED_IN_FUTURE
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import Selector
+from pvefleet.model.guest import Guest
 from pvefleet.node_runtime.allow_list.lines import without_digits
 from pvefleet.snapshots.report import (
     GuestSnapshots,

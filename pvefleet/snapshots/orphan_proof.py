@@ -7,14 +7,14 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 from pvefleet.cluster.advice.deletion import Deletion
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.verdict import Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.volume_users import configs_are_complete, guests_are_idle, users_of, volume_is_unreferenced
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guests_by_vmid
 from pvefleet.snapshots.naming import label_of
 from pvefleet.snapshots.report import Orphan, OrphanKind
 from pvefleet.storage.types import uses_volume_chain

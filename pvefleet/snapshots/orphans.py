@@ -8,7 +8,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import filterfalse
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import ReplicationView, replication_view
 from pvefleet.cluster.replicas.volumes import dataset_of
 from pvefleet.cluster.report_fields import common_fields
@@ -30,6 +29,7 @@ from pvefleet.guests.selector import Selector
 from pvefleet.guests.storages import ram_state_volumes
 from pvefleet.guests.volume_snapshots import RAM_STATE_NAME
 from pvefleet.guests.volume_users import users_of
+from pvefleet.model.guest import Guest
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.external_tools import tool_of_snapshot, tools_of_snapshots
 from pvefleet.snapshots.orphan_proof import Candidate, is_known_leftover, missing_on_disk, with_command

@@ -9,8 +9,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from parsers.guest_conf import GuestSnapshot
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.releases import dotted
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import dataset_of, first_volume, local_disks, replicated_volumes
@@ -22,6 +20,8 @@ from pvefleet.guests.placement.storage_fit import NodeStorages, node_storages
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.volume_snapshots import is_snapshot_listed
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
 from pvefleet.snapshots.saved_ram import can_save_ram
 from pvefleet.storage.operations import can_snapshot, is_volume_chain
 

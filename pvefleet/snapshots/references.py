@@ -10,8 +10,6 @@ from dataclasses import dataclass, field
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.cluster.replicas.target_only import replicated_datasets
 from pvefleet.cluster.replicas.volumes import dataset_of
@@ -24,6 +22,8 @@ from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES, Reference, Zfs
 from pvefleet.findings.snapshots import BOOKMARKS_BLOCK_ROLLBACK, REPLICA_SNAPSHOT_IN_USE, SNAPSHOT_IN_USE
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node, zfs_datasets
 from pvefleet.guests.storages import volumes_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
 from pvefleet.storage.types import is_local_zfs
 
 RollbackPoints = tuple[tuple[str, int], ...]

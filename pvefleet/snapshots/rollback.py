@@ -13,8 +13,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs import detached_tasks as tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, blocked, failed_permanently, unmet
 from pvefleet.core.advice import NextStep, remark, suggest
@@ -68,6 +66,7 @@ from pvefleet.guests.thin_pools import unwritable_pool_findings
 from pvefleet.ha import crm_commands, release_guests
 from pvefleet.ha.release_guests import ResourceInError
 from pvefleet.ha.rule_request import sid_of
+from pvefleet.model.guest import Guest, GuestState
 from pvefleet.snapshots import references
 from pvefleet.snapshots.delete_and_prune import (
     GuestDeletions,

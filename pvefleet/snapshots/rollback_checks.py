@@ -9,9 +9,7 @@ from math import inf
 from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
@@ -37,6 +35,7 @@ from pvefleet.guests.replicas.snapshot_disks import (
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.storages import volumes_of
+from pvefleet.model.guest import Guest, GuestState
 from pvefleet.snapshots import references, volume_orphans
 from pvefleet.snapshots.delete_checks import unread_replica_finding, why_job_cannot_run
 from pvefleet.snapshots.external_tools import tools_of_snapshots

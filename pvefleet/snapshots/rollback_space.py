@@ -7,7 +7,6 @@ from shlex import join
 
 from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import first_volume, is_volume, split_properties
 from pvefleet.core.advice import accept_step, manual_step, native_step
@@ -17,6 +16,7 @@ from pvefleet.findings.snapshots import FREE_SPACE_UNKNOWN, ROLLBACK_IMPOSSIBLE
 from pvefleet.guests.replicas.state import bytes_of
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.volume_snapshots import storage_listings
+from pvefleet.model.guest import Guest
 from pvefleet.storage.operations import rollback_bytes
 
 _GIB = 2**30

@@ -6,14 +6,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.snapshots import SAVED_RAM_BREAKS_REPLICATION
 from pvefleet.guests.listing import memory_mib
 from pvefleet.guests.storages import RamStates, storages_of
+from pvefleet.model.guest import Guest, GuestState
 from pvefleet.storage.types import is_local_zfs, is_shared
 
 _MIB = 2**20

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
@@ -23,11 +22,12 @@ from pvefleet.findings.snapshots import (
     TEMPLATES_SKIPPED,
 )
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.locks.kinds import HIBERNATED, unlock_advice
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node, zfs_datasets
 from pvefleet.guests.selection import SelectedGuests
 from pvefleet.guests.storages import volumes_of
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.snapshots.listing import taken_at
 
 

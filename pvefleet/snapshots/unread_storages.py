@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from parsers.guest_conf import GuestSnapshot
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -21,6 +19,8 @@ from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.storages import volumes_of
 from pvefleet.guests.volume_snapshots import storage_listings
 from pvefleet.guests.volume_users import disk_name
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
 from pvefleet.storage.operations import has_listed_snapshots, may_have_snapshots
 from pvefleet.storage.types import is_local_zfs
 

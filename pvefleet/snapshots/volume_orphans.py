@@ -8,13 +8,10 @@ from shlex import join
 
 from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import first_volume, is_volume
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import StorageVolumes
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.storages import volumes_of
@@ -26,6 +23,9 @@ from pvefleet.guests.volume_snapshots import (
     storage_listings,
 )
 from pvefleet.guests.volume_users import disk_name, search_command, users_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 from pvefleet.snapshots.orphan_proof import IN_VOLUME_CHAIN, Candidate, missing_on_disk
 from pvefleet.snapshots.report import Orphan, OrphanKind
 from pvefleet.storage.naming import Place, snapshot_places

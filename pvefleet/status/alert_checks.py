@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, span
 from pvefleet.facts.agent.alerts import ALERT_STATUS, Channel, NodeAlerts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.agent import ALERT_DELIVERY_FAILS, ALERTS_DROPPED, ALERTS_MISSING, ALERTS_UNTESTED
+from pvefleet.model.membership import in_no_cluster
 from pvefleet.status.health_check import HealthCheck
 
 _DROPPED_SECONDS = 86400

@@ -8,7 +8,6 @@ from datetime import datetime
 
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.guest_identity import creation_time
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import replicated_volumes
@@ -36,10 +35,11 @@ from pvefleet.guests.backup.backups import (
     job_coverage,
     oldest_listing_time,
 )
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.fit import Obstacle
 from pvefleet.guests.placement.prerequisites import backup_obstacles
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.snapshots.listing import snapshot_origin
 from pvefleet.snapshots.report import SnapshotOrigin
 from pvefleet.status.guest_objectives import IsWaived, Violation, checked_guests, grouped_findings, guest_label

@@ -7,8 +7,6 @@ from operator import attrgetter, itemgetter
 
 from pvefleet.certificates.checks import certificate_findings
 from pvefleet.cluster import ceph_faults, ceph_health
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.nodes.overload import adjust_for_overload
 from pvefleet.cluster.releases import release_findings
 from pvefleet.cluster.report_fields import common_fields, live_state_finding, sort_by_severity
@@ -47,9 +45,11 @@ from pvefleet.findings.health import SERVICE_DOWN
 from pvefleet.findings.replication import NOT_REPLICATED
 from pvefleet.guests.comparison.findings import unexplained_data_findings
 from pvefleet.guests.findings import guest_findings
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.transfer_fit import transfer_network_findings
 from pvefleet.ha.best_practices import best_practice_findings
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 from pvefleet.status import alert_checks, host_health_checks, power_loss_checks
 from pvefleet.status.backup_checks import backup_checks
 from pvefleet.status.check_report import CheckReport, Waived, Waiver

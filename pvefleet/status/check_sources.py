@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from pvefleet.cluster import ceph_faults
-from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.network.isolation import isolation_findings
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.overload import FROM_COROSYNC
@@ -15,6 +14,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_at, observations_in
 from pvefleet.findings.pmxcfs import PMXCFS_HANGS, PMXCFS_NOT_RUNNING
+from pvefleet.model.membership import in_no_cluster, membership
 from pvefleet.status.health_check import HealthCheck
 
 _CONFIG = ("conf_running_file", "conf_cluster_file")

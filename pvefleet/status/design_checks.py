@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from pvefleet.cluster.membership import Membership, newest_corosync_conf
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -16,6 +15,7 @@ from pvefleet.findings.architecture import (
     TWO_NODES_WITHOUT_QDEVICE,
     UNUSUALLY_MANY_NODES,
 )
+from pvefleet.model.membership import Membership, newest_corosync_conf
 
 _MANY_NODES = 32
 _RECOVERY_LIMIT_MS = 30_000

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.guests.inventory import RunningTasks, running_tasks
+from pvefleet.model.guest_inventory import RunningTasks, running_tasks
+from pvefleet.model.membership import membership
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 
 Duplicate = tuple[int, tuple[str, ...]]
 """A VMID, and the nodes on which that guest runs."""

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind, PlaceholderValue
 from pvefleet.guests.backup.restore_tests import is_test_guest
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.selector import Lookup, SelectorError, TermKind, parse
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 
 IsWaived = Callable[[str, int], bool]
 """Checks whether a finding code is waived for a VMID."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.report import GuestState
-from pvefleet.cluster.running import guest_processes
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS, LocalGuests
 from pvefleet.guests.real_state import displayed_state
+from pvefleet.model.guest import GuestState
+from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.running import guest_processes
 from pvefleet.status.report import GuestRow
 
 _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}

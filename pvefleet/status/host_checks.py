@@ -7,7 +7,6 @@ from dataclasses import fields
 from ipaddress import ip_address
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import Membership, in_no_cluster
 from pvefleet.cluster.network.links import count_link_flaps
 from pvefleet.cluster.nodes import health as node_health
 from pvefleet.cluster.nodes.health import invalid_conf_files
@@ -30,6 +29,7 @@ from pvefleet.findings.health import (
     SERVICE_DOWN,
 )
 from pvefleet.findings.links import LINK_FLAPPED, LINK_HIGH_LATENCY, LINK_LOW_MTU, RETRANSMITS
+from pvefleet.model.membership import Membership, in_no_cluster
 
 _SLOW_US = 5000
 _SMALL_MTU = 469

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from math import cos, hypot, pi, sin
 
-from pvefleet.cluster.report import GuestState, LinkRow, LinkState
+from pvefleet.cluster.report import LinkRow, LinkState
+from pvefleet.model.guest import GuestState
 from pvefleet.status.report import GuestRow, StatusReport
 from pvefleet.status.usage_view import USAGE_COLUMNS, storage_cells, usage_cells
 from pvefleet.status.view import ONLY_IN_CHECK, node_table, status_lines

@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.network.addresses import find_own_address, parse_address
 from pvefleet.cluster.replicas.volumes import split_properties
 from pvefleet.core.finding import Finding
@@ -18,7 +17,8 @@ from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.findings.architecture import NO_DEDICATED_COROSYNC_NETWORK, SINGLE_LINK
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import Membership
 
 
 def with_link_interfaces(facts: ClusterFacts, members: Membership, findings: Sequence[Finding]) -> Iterator[Finding]:

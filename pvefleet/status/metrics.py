@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.quorum.state import quorum_row
 from pvefleet.cluster.replicas.model import replication_view
@@ -25,6 +24,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.guests.backup.backups import backup_times
 from pvefleet.ha.report_rows import service_rows, summarize_ha
+from pvefleet.model.membership import Membership, membership
 from pvefleet.replication.rows import job_rows
 from pvefleet.status.check_report import CheckReport
 from pvefleet.status.reports import node_rows

@@ -22,9 +22,9 @@ from pvefleet.findings.standby import (
 from pvefleet.guests.backup import other_site, standby
 from pvefleet.guests.backup.other_site import SiteGuest, SiteGuests, SiteLink
 from pvefleet.guests.backup.standby import InstancePair
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.guest_inventory import guest_inventory
 
 _MESSAGES = {
     GUESTS_RUN_AT_NO_SITE: "held here, and not known to run on {site}: {guests}",

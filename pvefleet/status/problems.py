@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.host_health.hung_mounts import needs_storage_query
 from pvefleet.diagnosis.host_health.services import is_status_daemon_running
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.membership import membership
 from pvefleet.status.reports import status_findings
 
 

@@ -6,11 +6,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.nodes.standing import Standing
-from pvefleet.cluster.report import ClusterReport, GuestState, LinkAddress, LinkRow, QdeviceRow, QuorumRow
+from pvefleet.cluster.report import ClusterReport, LinkAddress, LinkRow, QdeviceRow, QuorumRow
 from pvefleet.core.finding import Severity
 from pvefleet.findings.rescue import RECOVERED_BY_HA, failback_command
 from pvefleet.ha.report import HaSummary
+from pvefleet.model.guest import GuestState
+from pvefleet.model.standing import Standing
 from pvefleet.replication.report import ReplicationSummary
 
 

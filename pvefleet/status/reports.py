@@ -8,18 +8,16 @@ from dataclasses import replace
 
 from pvefleet.cluster.black_box import agent_findings, last_seen_findings
 from pvefleet.cluster.cluster_findings import cluster_findings
-from pvefleet.cluster.membership import Membership, Peer, in_no_cluster, membership
 from pvefleet.cluster.network.isolation import isolated_observers
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.next_boot import kernel_findings
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.nodes.overload import is_unread_due_to_load
 from pvefleet.cluster.nodes.write_failures import write_failure_findings
 from pvefleet.cluster.quorum.config_consistency import agreed_config_version, running_config_version
 from pvefleet.cluster.quorum.qdevice import qdevice_row
 from pvefleet.cluster.quorum.state import is_quorum_tool_slow, quorum_row
-from pvefleet.cluster.report import GuestState, LinkAddress
+from pvefleet.cluster.report import LinkAddress
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.runs.last_shutdown import pending_start_findings, with_start_as_fix
 from pvefleet.cluster.unread_sources import findings_until_unread
@@ -57,6 +55,9 @@ from pvefleet.guests.real_state_findings import missed_onboot_findings, real_sta
 from pvefleet.guests.rescue_findings import failback_findings, with_start_first
 from pvefleet.guests.steps.pending_imports import endangered_guest_findings
 from pvefleet.ha.checks import ha_findings, ha_summary
+from pvefleet.model.guest import GuestState
+from pvefleet.model.membership import Membership, Peer, in_no_cluster, membership
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 from pvefleet.replication.status import replication_findings, replication_summary
 from pvefleet.status.guest_rows import guest_rows
 from pvefleet.status.report import (

@@ -10,19 +10,18 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS, LockedGuest
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.guests.inventory import CLONE_LOCKS, RunningTasks, running_tasks
 from pvefleet.guests.locks.findings import lock_findings
 from pvefleet.guests.locks.kinds import HIBERNATED
 from pvefleet.guests.real_state_findings import ha_resources
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import CLONE_LOCKS, RunningTasks, running_tasks
+from pvefleet.model.membership import membership
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 
 Lock = tuple[int, str | None, int | None]
 """A VMID, the name of its lock, and the PID of its last task. A short task can escape both polls."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -40,6 +39,7 @@ from pvefleet.findings.preflight import (
 )
 from pvefleet.membership.candidates import NO_LINK
 from pvefleet.membership.preflight_records import PreflightReport
+from pvefleet.model.standing import Standing
 from pvefleet.wizards.cluster_report import Answers, NodeLinks, Point, Stage, StageKind, Topic
 
 MAX_LINKS = 8

@@ -7,9 +7,7 @@ from dataclasses import replace
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.ha_placement.rules import allowed_nodes_by_sid
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import sort_by_severity
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -34,6 +32,8 @@ from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.status_findings import lrm_findings
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.ha.what_if_report import GuestForecast
+from pvefleet.model.guest import GuestState
+from pvefleet.model.membership import membership
 from pvefleet.status.design_checks import architecture_findings
 from pvefleet.wizards.ha_plan import HaPlan, is_managed, selected_guests, stage_procedure
 from pvefleet.wizards.ha_report import HaAnswers, HaStageKind, NodeLoss, Practice, PracticePoint

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pvefleet.app.change import ChangeOptions, run_change
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.model.guest import GuestState
 from pvefleet.wizards import ha_checks, ha_plan
 from pvefleet.wizards.command import confirm_and_run, read_answers, wizard_language
 from pvefleet.wizards.ha_questions_view import HaPrompter

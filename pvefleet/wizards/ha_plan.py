@@ -7,9 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Procedure
@@ -22,7 +20,6 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import parse
 from pvefleet.ha import resources_command, rules_command
@@ -35,6 +32,8 @@ from pvefleet.ha.rule_settings import (
     require_group_support,
     require_rule_support,
 )
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.wizards.ha_report import HaAnswers, HaStage, HaStageKind
 from pvefleet.wizards.replica_nodes import partly_replicated, ranked
 from pvefleet.wizards.simulated_ha import with_guests, with_members, with_rule

@@ -7,9 +7,9 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import one_line
+from pvefleet.model.guest import Guest
 from pvefleet.views.console import console
 from pvefleet.views.translation import _
 from pvefleet.wizards.questions_view import Prompter, WrongAnswerError, one_of, parse_number, yes_or_no

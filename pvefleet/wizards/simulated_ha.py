@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from parsers.ha_resources_cfg import HaResource
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.rule_settings import RuleSettings, with_group, with_rules
+from pvefleet.model.guest import Guest
 
 
 def with_guests(facts: ClusterFacts, guests: Iterable[tuple[Guest, str]]) -> ClusterFacts:

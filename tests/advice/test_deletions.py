@@ -25,9 +25,9 @@ from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.placement import volume_fit
 from pvefleet.guests.selector import parse
+from pvefleet.model.guest_inventory import guests_by_vmid
 from pvefleet.recovery.guest_restore import notes
 from pvefleet.snapshots.orphans import find_orphans
 from tests.support.advice_rules.advice import Advice

@@ -8,10 +8,10 @@ import pytest
 
 from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.network.links import link_rows
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.link_findings import LinkFacts, add_link_findings, change_link_findings, remove_link_findings
+from pvefleet.model.membership import membership
 from tests.support.corosync_texts import conf_text
 from tests.support.in_memory.world import make_corosync_world
 

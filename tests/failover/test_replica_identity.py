@@ -13,9 +13,9 @@ from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.failover.decision import Decision
 from pvefleet.failover.salvage import Salvage
 from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.node_fit import can_recover
 from pvefleet.migration.migrate_and_failback import Switchover
+from pvefleet.model.guest_inventory import guest_inventory
 from tests.support.failover_stage import make_failback_stage, stage_with_dead_node
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, failover_facts, make_failover_world
 from tests.support.in_memory.node import NOW

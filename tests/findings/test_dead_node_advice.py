@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from fabfile import ns
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.model.membership import membership
 from pvefleet.views.headline import next_step
 from tests.support.failover_world import make_failover_world
 from tests.support.fleets import WorldEnvironment, fleet_of

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.facts import cluster
 from pvefleet.facts.guests import configs as guest_configs
@@ -15,6 +14,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.report import ListedGuest
 from pvefleet.guests.selector import SelectorError, parse
+from pvefleet.model.guest import GuestState
 from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
 from tests.support.in_memory.world import World
 from tests.support.operation_count import count_operations

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode
+from pvefleet.model.guest import GuestState
 from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
 from tests.support.in_memory.state.guests import Copy
 from tests.support.in_memory.world import World

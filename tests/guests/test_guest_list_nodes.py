@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode, UnreachableReason
+from pvefleet.model.guest import GuestState
 from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
 from tests.support.in_memory.world import World
 

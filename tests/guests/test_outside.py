@@ -10,15 +10,15 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.cluster.nodes.outside_hosts import without_outside_disks
-from pvefleet.cluster.nodes.standing import Standing
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Severity
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests import selection
 from pvefleet.guests.selector import SelectorError, parse
+from pvefleet.model.guest import GuestState
+from pvefleet.model.outside_hosts import without_outside_disks
+from pvefleet.model.standing import Standing
 from pvefleet.snapshots import snapshot_guests
 from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.status.guest_rows import guest_rows

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
+from pvefleet.model.guest import GuestState
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.in_memory.state.machine_states import failed_start, machine_states_answer

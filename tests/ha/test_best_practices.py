@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.on_node import replay_fleet
-from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -22,6 +21,7 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.status_command import ha_status, ha_status_report
 from pvefleet.ha.what_if import Scenario, simulate_scenario
+from pvefleet.model.membership import membership
 from pvefleet.status.check import check_report
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.state.storages import ALL_STORAGES

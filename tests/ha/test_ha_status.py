@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.pve.ha import HA
 from pvefleet.ha.checks import ha_findings, ha_groups_report, ha_report, ha_rules_report, ha_summary
 from pvefleet.ha.report import HaState, Maintenance, ManagerState
+from pvefleet.model.membership import membership
 from tests.support.ha_reports import codes_and_subjects, finding_with_code, make_ha_world, node_row, service_states
 from tests.support.in_memory.world import World
 

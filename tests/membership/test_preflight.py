@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from pvefleet.cluster.nodes.standing import Standing, node_standing, restrict_to_nodelist
 from pvefleet.cluster.report import SuiteOutcome, SuiteTest
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Severity
@@ -19,6 +18,7 @@ from pvefleet.membership import preflight
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_records import Candidate, Pairs, PreflightReport
 from pvefleet.membership.preflight_report import preflight_report
+from pvefleet.model.standing import Standing, node_standing, restrict_to_nodelist
 from pvefleet.wizards import cluster_plan
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World

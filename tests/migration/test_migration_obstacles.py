@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from parsers import guest_conf, storage_cfg
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.migration_volumes import cloned_from, fully_copied_disks
 from pvefleet.guests.placement.node_fit import can_migrate
+from pvefleet.model.guest_inventory import guest_inventory
 from tests.support.drain_stage import make_empty_world
 from tests.support.failover_world import failover_facts
 from tests.support.in_memory.state.storages import ALL_STORAGES

@@ -8,11 +8,11 @@ import pytest
 
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import planning, runs
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.placement.node_fit import can_migrate
 from pvefleet.guests.placement.storage_map import StorageMap
 from pvefleet.guests.placement.volume_fit import cloud_init_images, volumes_are_absent
 from pvefleet.migration.migrate_and_failback import Migrate
+from pvefleet.model.guest_inventory import guests_by_vmid
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import ExitCode, UnreachableReason, UsageError
 from pvefleet.guests.selector import SelectorError, parse
+from pvefleet.model.membership import membership
 from pvefleet.replication.job_list import replication_list
 from pvefleet.replication.job_log import log_owner, replication_log
 from pvefleet.replication.report import JobState, LogEnd, NextRun

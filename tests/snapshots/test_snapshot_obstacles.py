@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.snapshots.prerequisites import creation_obstacles
 from tests.support.in_memory.world import make_storage_world
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
+from pvefleet.model.membership import membership
 from pvefleet.status.check import check_report
 from pvefleet.status.link_checks import shared_bridge_findings
 from tests.support.fixes import fix_problem

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cluster.report import GuestState, LinkState
+from pvefleet.cluster.report import LinkState
 from pvefleet.core.errors import ExitCode, UnreachableReason
+from pvefleet.model.guest import GuestState
 from pvefleet.status.report import NodeState, StatusReport
 from pvefleet.status.reports import links_report, nodes_report, status_report
 from tests.support.in_memory.world import World

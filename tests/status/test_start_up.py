@@ -52,7 +52,14 @@ main()
 """
 """Runs the command line with a node that opens no connection, and notes the loaded modules at each moment."""
 
-CHECKS = ("pvefleet.cluster.", "pvefleet.diagnosis.", "pvefleet.findings.", "pvefleet.guests.", "pvefleet.ha.")
+CHECKS = (
+    "pvefleet.cluster.",
+    "pvefleet.diagnosis.",
+    "pvefleet.findings.",
+    "pvefleet.guests.",
+    "pvefleet.ha.",
+    "pvefleet.model.",
+)
 RARE_CASES = (
     "pvefleet.app.anonymized_recording",
     "pvefleet.app.node_inventory",

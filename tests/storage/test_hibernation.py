@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.failover.decide import FailoverOptions, decide_failover
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.placement.node_fit import can_recover
+from pvefleet.model.guest_inventory import guests_by_vmid
 from tests.support.failover_world import failover_facts, make_failover_world
 
 HIBERNATED = (

@@ -12,10 +12,10 @@ from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.facts.storage.plugin_sharing import PRINT_SHARING, read_sharing, without_sharing
 from pvefleet.failover.decide import FailoverOptions, decide_failover
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.placement.node_fit import can_migrate
 from pvefleet.membership.former_guests import Disks, former_guests
 from pvefleet.migration.migrate_and_failback import Migrate
+from pvefleet.model.guest_inventory import guests_by_vmid
 from tests.support.drain_stage import make_empty_world
 from tests.support.failover_world import failover_facts, make_failover_world
 from tests.support.in_memory.world import World

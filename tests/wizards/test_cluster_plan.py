@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.membership.preflight_records import PreflightReport, PreflightRow
+from pvefleet.model.standing import Standing
 from pvefleet.wizards import cluster_plan as wizard
 from pvefleet.wizards.cluster_report import Answers, StageKind, Topic
 

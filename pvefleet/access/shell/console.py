@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.guest import Guest, GuestState
 
 _SERIAL_PORTS = ("serial0", "serial1", "serial2", "serial3")
 

@@ -11,7 +11,6 @@ from pvefleet.agent.alerts.data_observation import DataObservation, observe_data
 from pvefleet.agent.alerts.run_silence import AnnouncementCopy, expected_now, is_expected, with_run_liveness
 from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
 from pvefleet.cluster.ceph_health import osd_hosts
-from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.host_health.hung_mounts import hung_storages, suspected_storages
@@ -23,6 +22,7 @@ from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.findings.ceph import OSD_DOWN
 from pvefleet.findings.quorum import CLUSTER_PARTITIONED, QUORUM_LOST
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
+from pvefleet.model.membership import in_no_cluster, membership
 from pvefleet.status.check import all_checks
 from pvefleet.status.check_report import CheckReport
 from pvefleet.status.check_sources import AREAS

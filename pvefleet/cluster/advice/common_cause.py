@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import Partition, membership, own_conf
 from pvefleet.cluster.network.isolation import isolation_findings
 from pvefleet.cluster.nodes.unreachable import did_host_respond, unreachable_node_findings
 from pvefleet.cluster.quorum.config_consistency import foreign_node_findings
@@ -21,6 +19,8 @@ from pvefleet.findings.config import AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_V
 from pvefleet.findings.links import LINK_DOWN
 from pvefleet.findings.network import NODE_CUT_OFF, OWN_ADDRESS_MISSING
 from pvefleet.findings.quorum import CLUSTER_PARTITIONED, COROSYNC_NOT_RUNNING, QUORUM_LOST, SPLIT_BRAIN
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import Partition, membership, own_conf
 
 FILE_FAULTS = (AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER)
 DEAD_NETWORK = (LINK_DOWN, NODE_CUT_OFF, OWN_ADDRESS_MISSING)

@@ -9,7 +9,6 @@ from __future__ import annotations
 from shlex import quote
 
 from pvefleet.cluster.advice.common_cause import with_common_cause
-from pvefleet.cluster.membership import is_split_without_quorum, membership
 from pvefleet.cluster.nodes.reinstalled import reinstalled_nodes
 from pvefleet.cluster.nodes.separated import separated_nodes
 from pvefleet.cluster.runs import open_run
@@ -22,6 +21,7 @@ from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guests import LOCK_MAY_BE_IN_USE
 from pvefleet.findings.pmxcfs import PMXCFS_READ_ONLY
+from pvefleet.model.membership import is_split_without_quorum, membership
 
 
 def with_prerequisite(facts: ClusterFacts, finding: Finding, *, planned_task: str = "") -> Finding:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pvefleet.cluster.advice.prerequisites import missing_nodes, power_on_caution
 from pvefleet.cluster.advice_facts import with_advice_facts
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum.qdevice import qdevice_row
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.membership import membership
 
 
 def missing_votes_fix(facts: ClusterFacts, *lost: str) -> Fix:

@@ -7,11 +7,11 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from pvefleet.cluster.advice_facts import with_advice_facts
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import Membership
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.isolation import is_alone, network_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import Membership
 
 if TYPE_CHECKING:
     from pvefleet.cluster.network.isolation_causes import Isolation

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
-from pvefleet.cluster.membership import Membership, Peer
 from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.health import HEALTH, LinkDrop, LinkTrouble
 from pvefleet.findings.links import LINK_DOWN
+from pvefleet.model.membership import Membership, Peer
 
 _DownLinks = dict[frozenset[str], list[LinkRow]]
 """Maps a pair of nodes to the directions in which their link is reported as down."""

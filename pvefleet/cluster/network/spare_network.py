@@ -7,12 +7,12 @@ from dataclasses import replace
 from ipaddress import ip_interface
 from shlex import quote
 
-from pvefleet.cluster.membership import is_split_without_quorum, membership
 from pvefleet.cluster.network.interfaces import NodeNetwork, node_network
 from pvefleet.core.advice import Fix, pvefleet_step, remark
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.held_run import RUNS
+from pvefleet.model.membership import is_split_without_quorum, membership
 
 _LINK_NUMBERS = range(8)
 

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from pvefleet.cluster.membership import in_no_cluster, may_be_standalone
 from pvefleet.cluster.nodes.overload import describe_stall, is_unread_due_to_load, overload_findings
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -21,6 +20,7 @@ from pvefleet.findings.health import CLOCK_OUT_OF_SYNC, PVE_VERSIONS_DIFFER
 from pvefleet.findings.node import HOSTNAME_MISMATCH
 from pvefleet.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED, SOURCE_UNREAD
 from pvefleet.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_HANGS, PMXCFS_NOT_RUNNING, PMXCFS_READ_ONLY
+from pvefleet.model.membership import in_no_cluster, may_be_standalone
 
 _RESTART_PMXCFS = (native_step("Restart pmxcfs on {subject}", "systemctl restart pve-cluster", node="{subject}"),)
 _WORKSTATION_FIX = (native_step("Check the time synchronization on this workstation", "date -u; timedatectl", node=""),)

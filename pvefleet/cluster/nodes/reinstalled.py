@@ -8,17 +8,17 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import Membership
-from pvefleet.cluster.nodes.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster
 from pvefleet.cluster.nodes.separated import separated_nodes, separation_finding
-from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.config import NODE_WITHOUT_CLUSTER
 from pvefleet.findings.joining import NODE_REINSTALLED
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import Membership
+from pvefleet.model.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster
+from pvefleet.model.standing import Standing
 
 _DISK_OWNER = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-disk-[^/]*$")
 

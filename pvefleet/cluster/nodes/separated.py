@@ -6,14 +6,14 @@ guests on the node would delete its disks on shared storage.
 
 from __future__ import annotations
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import in_no_cluster, newest_corosync_conf
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.joining import NODE_SEPARATED
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import in_no_cluster, newest_corosync_conf
+from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.standing import Standing
 
 
 def has_kept_cluster_files(facts: ClusterFacts, node: NodeFacts) -> bool:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, POOLS_OF_PAUSED_VMS, ThinPool
 from pvefleet.findings.disks import THIN_POOL_FAILED, THIN_POOL_FULL, THIN_POOL_NEARLY_FULL
 from pvefleet.findings.kind import Kind
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.storage.types import thin_pool_of
 
 _DATA_LIMIT = 0.95

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding
@@ -21,6 +20,7 @@ from pvefleet.findings.node import HOSTNAME_MISMATCH
 from pvefleet.findings.pmxcfs import PMXCFS_NOT_RUNNING
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, QDEVICE_NOT_RUNNING
 from pvefleet.findings.replication import REPLICATION_OVERDUE, REPLICATION_STALLED
+from pvefleet.model.membership import membership
 
 _UNIT_OF: dict[str, str] = {
     PMXCFS_NOT_RUNNING: "pve-cluster",

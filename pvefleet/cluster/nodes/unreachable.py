@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.network.isolation import isolated_observers, with_reconnection_as_fix
 from pvefleet.cluster.replicas.model import template_vmids
 from pvefleet.cluster.unreplicated import begins_with_protection, protection_fix
@@ -34,6 +33,7 @@ from pvefleet.findings.node import (
     UNREACHABLE_BUT_MEMBER,
 )
 from pvefleet.findings.rescue import FAIL_OVER
+from pvefleet.model.membership import Membership
 
 _BY_REASON = {
     UnreachableReason.HOST_KEY_CHANGED: (HOST_KEY_CHANGED, "the SSH host key of {name} differs from the trusted key"),

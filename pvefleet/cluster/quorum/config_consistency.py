@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from pvefleet.cluster.membership import Membership, in_no_cluster, newest_corosync_conf, own_conf, was_removed
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.fingerprint import is_in_another_cluster
@@ -21,6 +20,7 @@ from pvefleet.findings.config import (
     REMOVED_NODE_DIRECTORY,
     REMOVED_NODE_RUNNING,
 )
+from pvefleet.model.membership import Membership, in_no_cluster, newest_corosync_conf, own_conf, was_removed
 
 
 def running_config_version(node: NodeFacts) -> int | None:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.memberships import EVIDENCE, Formation
+from pvefleet.model.membership import membership
 
 _DETECTION_SPREAD_SECONDS = 10
 """Tolerance in seconds: members notice a loss at slightly different times, and one of them may have left since."""

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 
 from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.quorum import votes
 from pvefleet.cluster.quorum.qdevice import configured_qdevice_votes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
@@ -19,6 +18,7 @@ from pvefleet.findings.expected import (
     NO_NODE_OFFLINE,
     OFFLINE_NODE_NOT_CHECKED,
 )
+from pvefleet.model.membership import membership, newest_corosync_conf
 
 
 def online_nodes(facts: ClusterFacts) -> tuple[str, ...]:

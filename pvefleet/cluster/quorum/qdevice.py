@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from parsers.corosync_conf import ConfQdevice, CorosyncConf
 from parsers.corosync_qdevice_tool import CONNECTED, QdeviceStatus
-from pvefleet.cluster.membership import Membership, membership, newest_corosync_conf
 from pvefleet.cluster.report import QdeviceNode, QdeviceRow
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix, native_step, pvefleet_step
@@ -14,6 +13,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.quorum import QDEVICE_NOT_CONNECTED, QDEVICE_NOT_RUNNING, QDEVICE_WITHOUT_VOTE
+from pvefleet.model.membership import Membership, membership, newest_corosync_conf
 
 _NO_DAEMON = frozenset({ProblemKind.FAILED, ProblemKind.ABSENT})
 _NO_VOTE = "NV"

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from math import inf
 
-from pvefleet.cluster.membership import Partition
 from pvefleet.cluster.network.interfaces import node_network
 from pvefleet.cluster.network.split_paths import LinkPath, link_paths, static_neighbour_findings
 from pvefleet.cluster.quorum.config_consistency import running_config_version
@@ -25,6 +24,7 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.findings.config import AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER
 from pvefleet.findings.quorum import CLUSTER_PARTITIONED
+from pvefleet.model.membership import Partition
 
 _AUTHKEY, _CONF = "/etc/corosync/authkey", "/etc/corosync/corosync.conf"
 _CRYPTO_ERROR = re.compile("decrypt|digest", re.IGNORECASE)

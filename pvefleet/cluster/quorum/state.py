@@ -5,14 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from parsers.corosync_quorumtool import QuorumStatus
-from pvefleet.cluster.membership import (
-    Membership,
-    Partition,
-    in_no_cluster,
-    may_be_standalone,
-    membership,
-    newest_corosync_conf,
-)
 from pvefleet.cluster.network.isolation import with_reconnection_as_fix
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.overload import describe_stall, is_unread_due_to_load, overload_findings
@@ -33,6 +25,14 @@ from pvefleet.findings.quorum import (
     QUORUM_LOST,
     RING_IDS_DIFFER,
     SPLIT_BRAIN,
+)
+from pvefleet.model.membership import (
+    Membership,
+    Partition,
+    in_no_cluster,
+    may_be_standalone,
+    membership,
+    newest_corosync_conf,
 )
 
 _BOOT_GRACE_SECONDS = 120.0

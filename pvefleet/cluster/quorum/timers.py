@@ -23,10 +23,10 @@ from typing import TypeVar
 from parsers.corosync_cmapctl import CmapDump
 from parsers.corosync_conf import NAME, CorosyncConf, Section
 from parsers.errors import ParseError
-from pvefleet.cluster.membership import newest_corosync_conf
 from pvefleet.cluster.quorum.totem import LinkTimers, Timers, TotemTimers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.membership import newest_corosync_conf
 
 TOTEM_DEFAULTS: Mapping[str, int] = {
     "token": 3000,

@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from parsers.corosync_conf import CorosyncConf
 from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -25,6 +24,7 @@ from pvefleet.findings.totem import (
     UNSUPPORTED_VOTEQUORUM_OPTION,
     WOULD_WAIT_FOR_ALL,
 )
+from pvefleet.model.membership import Membership, membership
 
 _TWO_NODE, _WAIT_FOR_ALL, _TIE_BREAKER = "2Node", "WaitForAll", "AutoTieBreaker"
 _KNOWN_FLAGS = frozenset(

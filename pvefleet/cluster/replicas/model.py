@@ -12,14 +12,14 @@ from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import Membership, membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION, HeldSnapshot, JobsFile, NodeZone
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import Membership, membership
 from pvefleet.storage.types import with_reported_sharing
 
 DEFAULT_SCHEDULE = "*/15"

@@ -16,7 +16,6 @@ from dataclasses import dataclass, field
 from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import ReplicationView, replication_view
 from pvefleet.cluster.replicas.unavailable_pools import UnavailablePool, unavailable_pool
 from pvefleet.cluster.replicas.volumes import dataset_of, replicated_volumes
@@ -24,6 +23,7 @@ from pvefleet.core.formatting import size
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replica_files import REPLICA_FILES, FileScan
 from pvefleet.facts.storage.zfs import ZFS, Dataset, VolumeSnapshot, ZfsFacts
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.storage.types import is_local_zfs
 
 _GUEST_DISK = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-(?!state-|cloudinit$)[^/]*$")

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.advice_facts import with_advice_facts
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.replicas.model import ReplicationView, effective_target, replication_view
 from pvefleet.cluster.replicas.target_only import TargetOnlyData, pool_of, target_only_data
@@ -27,6 +26,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 READS = frozenset({HA, REPLICATION, GUEST_CONFIGS, ZFS})
 """The sections that :func:`data_at_stake` needs."""

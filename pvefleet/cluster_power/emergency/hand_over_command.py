@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster_power.emergency.bundle import bundle_for
 from pvefleet.cluster_power.emergency.order import CALLER, EXCHANGE, RECEIVE, Order
 from pvefleet.cluster_power.emergency.procedure import HAND_OVER_TIMEOUT
@@ -23,6 +22,7 @@ from pvefleet.facts.section import Section
 from pvefleet.facts.sources import compose_script, script_seconds
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.model.membership import membership
 
 MAX_WAIT_SECONDS = 3.0
 """How long the plan waits for the other nodes, once the first has responded."""

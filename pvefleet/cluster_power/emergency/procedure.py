@@ -12,10 +12,7 @@ from typing import ClassVar
 
 from pvefleet.cluster import ceph_health, cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.standing import without_unjoined_nodes
 from pvefleet.cluster.releases import lacks_disarm_command
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.report import Details
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power import shutdown_marker
@@ -62,10 +59,13 @@ from pvefleet.findings.emergency import (
     EMERGENCY_WATCHDOG_RESET,
 )
 from pvefleet.findings.node import HOSTNAME_MISMATCH
-from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
 from pvefleet.guests.providers import READS as PROVIDER_READS
 from pvefleet.guests.startup import startup_of
 from pvefleet.guests.steps.downtime import impact_line
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.model.membership import membership
+from pvefleet.model.standing import without_unjoined_nodes
 
 HAND_OVER_TIMEOUT = 20.0
 

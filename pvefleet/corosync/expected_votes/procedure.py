@@ -12,7 +12,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.quorum.timers import cluster_timers
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, run_next, suggest
@@ -36,6 +35,7 @@ from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
 from pvefleet.guests import rescue
 from pvefleet.guests.steps.released_starts import ReleasedStarts
+from pvefleet.model.membership import membership
 
 _COMMAND_SECONDS = 10.0
 _LOCK_SECONDS = 60

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers.ip_addr import Interface
-from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
 from pvefleet.diagnosis.boot_check import loader, network, system
 from pvefleet.facts.boot.files import BOOT_FILES
@@ -20,6 +19,7 @@ from pvefleet.facts.host.network import NETWORK, NetworkFiles
 from pvefleet.facts.host.packages import UPGRADE
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import Section
+from pvefleet.model.membership import membership
 
 READS: frozenset[Section] = frozenset(
     {NEXT_BOOT, BOOT_FILES, BOOT_NICS, DKMS, FSTAB, ORDERING_CYCLES, BOOT_HOSTNAME, ENCRYPTION_ROOTS, NETWORK}

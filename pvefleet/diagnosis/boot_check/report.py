@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import ClusterReport
@@ -23,7 +22,8 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.packages import UPGRADE
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.output import SOURCE_UNREAD
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership
 
 SECTIONS = (*sorted(checks.READS), GUESTS, GUEST_CONFIGS, UPGRADE)
 

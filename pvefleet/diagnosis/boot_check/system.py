@@ -5,15 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.boot.system import BootHostname, DkmsModule, EncryptionRoot, FstabEntry, OrderingCycle
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings import boot as kinds
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 _OPTIONAL = frozenset({"nofail", "noauto", "_netdev", "x-systemd.automount"})
 """Options with which a missing device does not fail local-fs.target."""

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from pvefleet.cluster.changes.model import node_states
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import ClusterReport
@@ -29,6 +28,7 @@ from pvefleet.facts.changes.section import CHANGES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.actions import ACTION_TASKS, UPDATES
 from pvefleet.findings.output import SOURCE_UNREAD
+from pvefleet.model.membership import membership
 
 SECTIONS = (CHANGES, ACTION_TASKS, UPDATES)
 DEFAULT_DAYS = 7

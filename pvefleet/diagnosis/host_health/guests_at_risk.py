@@ -11,7 +11,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import first_volume, is_volume
 from pvefleet.core.formatting import listed
@@ -22,6 +21,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.facts.storage.mounts import MOUNTS, Mount, is_below, mount_of
 from pvefleet.guests.storages import storages_of
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.storage.types import directory_of, is_local_zfs, type_of
 
 SECTIONS = (REPLICATION, GUEST_CONFIGS, MOUNTS, BLOCK_DEVICES)

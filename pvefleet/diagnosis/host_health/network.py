@@ -21,7 +21,7 @@ from pvefleet.findings.network import (
     OWN_ADDRESS_MISSING,
     PORT_NOT_WORKING,
 )
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 def network_findings(facts: ClusterFacts) -> Iterator[Finding]:

@@ -9,7 +9,6 @@ from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
-from pvefleet.cluster.membership import membership
 from pvefleet.core.bmc import BmcLog, Power, message_with_hint
 from pvefleet.core.errors import PvefleetError, UsageError
 from pvefleet.core.formatting import count, duration
@@ -36,6 +35,7 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guest_power import was_running
+from pvefleet.model.membership import membership
 
 T = TypeVar("T")
 

@@ -9,8 +9,8 @@ from pvefleet.facts.agent.black_box import RunningGuests
 from pvefleet.facts.agent.boot_records import BOOT_RECORDS
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.guest_power.was_running import choose_guests
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selector import ALL_GUESTS
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 def black_box_records(facts: ClusterFacts, node: NodeFacts) -> list[tuple[str, RunningGuests]]:

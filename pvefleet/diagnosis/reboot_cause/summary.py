@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.unreplicated import protection_fix
 from pvefleet.core.bmc import Power
@@ -20,6 +19,7 @@ from pvefleet.diagnosis.reboot_cause.timeline import build_timeline
 from pvefleet.diagnosis.reboot_cause.verdict import Recorders, judge
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.node import NODE_DOWN, UNREACHABLE_BUT_MEMBER
+from pvefleet.model.membership import membership
 
 _RECENT_SECONDS = 7 * 86400
 """An older outage no longer affects the exit code."""

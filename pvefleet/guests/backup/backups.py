@@ -10,10 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import creation_time
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.volumes import first_volume, is_volume
 from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
@@ -21,7 +18,10 @@ from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupAttempt,
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.guests.backup.restore_points import ListingGap, RestorePoints, cluster_nodes, restore_points
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership
 
 _ONE_OFF_FAILURE_SECONDS = 7 * 86400
 """How long the failure of a backup is reported if no job will repeat that backup."""

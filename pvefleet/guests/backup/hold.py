@@ -27,10 +27,10 @@ from pvefleet.facts.guests.held import HELD_GUESTS, RECORD, HeldGuest
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.guests.backup.hold_program import LOCKS
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.owed import ended_holds
 from pvefleet.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.guest_inventory import guests_by_vmid
 from pvefleet.node_runtime.programs import python_program
 
 READS = frozenset({HELD_GUESTS})

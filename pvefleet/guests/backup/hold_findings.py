@@ -15,7 +15,8 @@ from pvefleet.findings.held_guests import DISCARD_HOLD, GUESTS_HELD, HOLD_OF_DEL
 from pvefleet.guests.backup.hold_program import REPLACING_HOLDER
 from pvefleet.guests.comparison.unconfigured import recorded_data_findings
 from pvefleet.guests.owed import ended_holds, held_guests
-from pvefleet.guests.steps.gates import format_vmids, quorate_nodes
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.membership import quorate_nodes
 
 _PARTLY_HELD = (
     pvefleet_step(

@@ -10,9 +10,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import manual_step, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -28,10 +25,13 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import Seen
 from pvefleet.findings.standby import COUNTERPART_IS_NEWER, COUNTERPART_MAY_RUN, SITE_UNKNOWN
 from pvefleet.guests.backup.restore_tests import guest_identity, is_test_guest
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.owed import held_guests
-from pvefleet.guests.steps.gates import format_vmids, quorate_nodes
+from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership, quorate_nodes
 
 UNREAD_HOLDS = "the record of held guests could not be read"
 _RUNNING_HA_STATES = ("started", "enabled")

@@ -5,9 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.facts.backup.backups import (
     RESTORE_POINTS,
     UNKNOWN_FINGERPRINT,
@@ -18,6 +15,9 @@ from pvefleet.facts.backup.backups import (
 )
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import NOT_KEPT
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import membership
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 
 
 @dataclass(frozen=True, slots=True)

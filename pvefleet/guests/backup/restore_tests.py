@@ -6,13 +6,13 @@ import re
 from collections.abc import Iterator
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.finding import Finding
 from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST, RESTORE_TESTS, TrialOutcome, TrialRecords, TrialResult
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.restore_tests import TEST_GUEST_NOT_REMOVED
-from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
+from pvefleet.model.membership import quorate_nodes
 
 _UUID = re.compile(r"uuid=([0-9a-fA-F-]{36})")
 _NETWORK_DEVICE = re.compile(r"net[0-9]+")

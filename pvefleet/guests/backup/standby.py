@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.runs.last_shutdown import is_start_pending
 from pvefleet.core.advice import manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -31,6 +30,7 @@ from pvefleet.findings.standby import (
 from pvefleet.guests.backup import other_site
 from pvefleet.guests.backup.other_site import SiteGuest, SiteGuests, SiteLink
 from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 READS: Reads = frozenset({GUESTS, GUEST_CONFIGS, HELD_GUESTS, TAKEOVERS, TASK_HISTORY, LAST_SHUTDOWN, STANDBYS})
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
@@ -16,8 +15,9 @@ from pvefleet.guests.comparison import disks
 from pvefleet.guests.comparison.model import Comparison, Difference, GuestVolume
 from pvefleet.guests.comparison.staleness import awaits_verification, is_from_rebuild, newer_backup
 from pvefleet.guests.comparison.volumes import list_volumes, volume_key
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 NOT_DESTROYED = "Unless destroyed on purpose after the configuration backup"
 """The condition of a restore after a rebuild. A destroyed guest looks like a guest that has lost its disks."""

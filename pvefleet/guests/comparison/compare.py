@@ -10,9 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster
 from pvefleet.facts.backup.backups import BACKUP_LIST, RestorePoint
 from pvefleet.facts.backup.node_restore import REBUILD
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -27,8 +24,11 @@ from pvefleet.guests.comparison import disks
 from pvefleet.guests.comparison.model import Archives, Comparison, Difference, Discrepancy, Doubt, Instance
 from pvefleet.guests.comparison.staleness import awaits_verification, is_from_rebuild, listed_backups, newer_backup
 from pvefleet.guests.comparison.volumes import VolumeListing, list_volumes
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.owed import held_guests
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import membership
+from pvefleet.model.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster
 
 INSTANCE_READS: frozenset[Section] = frozenset({GUESTS, GUEST_CONFIGS, HELD_GUESTS})
 """The sections with which the running instances are compared."""

@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.volumes import disk_volumes, first_volume
 from pvefleet.facts.backup.archive_configs import ArchiveConfig, ArchiveDisk, DiskContent
@@ -17,8 +15,10 @@ from pvefleet.guests.backup.restore_tests import guest_identity
 from pvefleet.guests.comparison.model import Difference, Discrepancy, GuestVolume
 from pvefleet.guests.comparison.staleness import awaits_verification, listed_backups, newer_backup, recent_rebuild
 from pvefleet.guests.comparison.volumes import VolumeKey, list_volumes, referenced_keys, volume_key
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.volume_users import users_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 
 def storages_of(facts: ClusterFacts) -> Mapping[str, Storage]:

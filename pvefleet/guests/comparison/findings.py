@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -22,7 +21,8 @@ from pvefleet.guests.comparison.compare import compare_with_config
 from pvefleet.guests.comparison.model import Comparison, Difference, Doubt
 from pvefleet.guests.comparison.staleness import recent_rebuild
 from pvefleet.guests.findings import guest_findings
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import membership
 
 _INSTANCE_CODES = (RUNS_ON_SEVERAL_NODES, GUEST_RUNS_OUTSIDE_CLUSTER, RUNS_WITHOUT_CONF)
 _MAX_EVIDENCE = 20

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.backup.backups import BACKUP_LIST, RESTORE_POINTS, RestorePoint
 from pvefleet.facts.backup.node_restore import REBUILD, Rebuild
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.backup.restore_points import RestorePoints, cluster_nodes, restore_points
 from pvefleet.guests.owed import held_guests
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 HOLDER = "node.restore"
 """The holder of guests whose disks are not verified. A repair of the database from a backup uses it too."""

@@ -15,8 +15,8 @@ from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.findings.unexplained_data import DATA_WITHOUT_CONFIG
 from pvefleet.guests import owed
 from pvefleet.guests.comparison.staleness import is_recent
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import quorate_nodes
 
 _GIVE_UP = pvefleet_step(
     "stop reporting it here", "pvefleet guest.start {subject} --discard", condition="If the guest is no longer needed"

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.target_only import read_pool
 from pvefleet.cluster.replicas.unavailable_pools import unavailable_pool
@@ -20,6 +19,7 @@ from pvefleet.guests.backup.restore_points import cluster_nodes
 from pvefleet.guests.comparison.model import Doubt, GuestVolume
 from pvefleet.guests.replicas.state import replication_time_of
 from pvefleet.guests.volume_users import disk_name
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.storage.naming import format_of
 from pvefleet.storage.types import Backend, backend_of, content_key, is_local_zfs, is_option_on, is_shared
 

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster.advice_facts import with_advice_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -23,6 +22,7 @@ from pvefleet.findings.guests import (
 )
 from pvefleet.guests.locks.kinds import HIBERNATED, UNFINISHED, needs_rollback, unlock_advice
 from pvefleet.guests.owed import held_guests
+from pvefleet.model.guest import Guest
 
 _SNAPSHOT_LOCKS = frozenset({"snapshot", "snapshot-delete"})
 _UNLOCK = "remove the lock (the command first checks that no task is using the guest)"

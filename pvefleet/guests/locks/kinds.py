@@ -6,15 +6,15 @@ from dataclasses import dataclass
 
 from pvefleet.cluster.advice.prerequisites import missing_nodes, return_of_nodes
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.quorum.expected_votes import offline_nodes
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.snapshots import ROLLBACK_INTERRUPTED
-from pvefleet.guests.inventory import running_tasks
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import running_tasks
+from pvefleet.model.membership import membership
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 
 HIBERNATED = "suspended"
 """The lock of a hibernated VM. It belongs to no task."""

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.facts.guests.configs import LIVE_TASKS
-from pvefleet.guests.inventory import CONSOLE_TASKS
 from pvefleet.guests.steps.guest_lanes import PROGRAMS, PlacedGuest
+from pvefleet.model.guest_inventory import CONSOLE_TASKS
 from pvefleet.node_runtime.scripts import shell_script
 
 _SECONDS = 30.0

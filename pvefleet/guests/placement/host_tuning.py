@@ -13,9 +13,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.failover import HOST_TUNING_NOT_CHECKED
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.node_fit import needs_of
+from pvefleet.model.guest_inventory import guest_inventory
 
 
 def host_tuning_findings(facts: ClusterFacts, targets: Mapping[int, str]) -> Iterator[Finding]:

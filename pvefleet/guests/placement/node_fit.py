@@ -15,18 +15,14 @@ from dataclasses import dataclass, field, replace
 
 from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import guest_uid
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.releases import GUEST_IDENTITIES_SINCE, dotted, release_of
 from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.cluster.replicas.unconfigured import unconfigured_disk_finding
 from pvefleet.cluster.replicas.volumes import split_properties
-from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import Version, pinned_version
 from pvefleet.facts.pve.node_logins import MIGRATION, REPLICATION
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import MappedDevice, NeededFile, Needs, needs_from_config, passthrough_devices
 from pvefleet.guests.placement.fit import Doubt, Fit, Need, Obstacle
 from pvefleet.guests.placement.migration_volumes import MigratingGuest, cloned_from, volume_reasons
@@ -42,6 +38,9 @@ from pvefleet.guests.placement.volume_fit import (
     volume_obstacles,
 )
 from pvefleet.guests.replicas.state import replica_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 _Reasons = Iterator[Obstacle | Doubt]
 

@@ -10,16 +10,13 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.replicas.volumes import replicated_volumes
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import manual_step
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.node_logins import MIGRATION, REPLICATION
 from pvefleet.guests.backup.backups import disks_outside_backup
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
@@ -39,6 +36,8 @@ from pvefleet.guests.placement.volume_fit import (
     volume_obstacles,
 )
 from pvefleet.guests.storages import storages_of
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 
 
 def start_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:

@@ -10,7 +10,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from shlex import quote
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.cpu_models import required_cpu_flags
@@ -23,6 +22,7 @@ from pvefleet.guests.placement.storage_fit import node_storages
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.guest import Guest
 
 _PORTABLE_CPU_TYPES = ("x86-64-v3", "x86-64-v2-AES", "x86-64-v2", "kvm64")
 _MAPPING_PATHS = {"directory": "dir"}

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from shlex import join, quote
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.placement.fit import Need, Obstacle
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 
 @dataclass(frozen=True, slots=True)

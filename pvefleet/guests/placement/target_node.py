@@ -6,7 +6,6 @@ from collections.abc import Iterable, Mapping
 from copy import copy
 from dataclasses import dataclass, field
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.nodes.thin_pools import PoolFault, stopped_storages
 from pvefleet.cluster.replicas.model import effective_target, replication_view
 from pvefleet.cluster.replicas.target_only import Pool, pool_of
@@ -18,6 +17,7 @@ from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.fit import Fit, Need, Obstacle
 from pvefleet.guests.replicas.state import NO_REPLICA, Replica, replica_of
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.storage.types import is_sharing_unknown
 
 _MIN_RESERVE = 2**30

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.nodes.ssh_trust import host_key_findings
 from pvefleet.cluster.unread_sources import doubt_notes
 from pvefleet.core.advice import Fix, manual_step, native_step
@@ -26,6 +25,7 @@ from pvefleet.facts.pve.node_logins import (
 )
 from pvefleet.findings.node import TRANSFERS_WOULD_FAIL
 from pvefleet.guests.placement.fit import Obstacle
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 READS = frozenset({HOST_KEY, NODE_LOGINS, TRANSFER_NETWORKS})
 _KEY = "/root/.ssh/id_rsa"

@@ -12,12 +12,9 @@ from dataclasses import replace
 from shlex import join
 
 from pvefleet.cluster.advice.deletion import Deletion
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.replicas.target_only import pool_of, replicated_datasets
 from pvefleet.cluster.replicas.volumes import dataset_of, first_volume, is_volume
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.unread_sources import doubt_notes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
@@ -33,6 +30,8 @@ from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 from pvefleet.storage.naming import copied_name
 from pvefleet.storage.types import Backend, backend_of, is_local
 

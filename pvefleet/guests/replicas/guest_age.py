@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from parsers.task_index import Task
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import registration_time
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
 
 _NEVER = 2**63
 _MAX_JOB_STALL = 86400

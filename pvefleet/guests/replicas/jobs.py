@@ -9,7 +9,6 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from parsers.replication_cfg import ReplicationJob
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import ReplicationView, effective_target, replication_view, schedule_of
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import pvefleet_step
@@ -18,6 +17,7 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 _NOT_READ = "replication.cfg could not be read on any quorate node"
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import ReplicationView, effective_target, has_no_zfs, replication_view
 from pvefleet.cluster.replicas.target_only import Pool, unavailable_for_guest
 from pvefleet.cluster.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
@@ -23,6 +22,7 @@ from pvefleet.findings.jobs import LAST_COPY_WOULD_BE_DELETED
 from pvefleet.guests.replicas.lost_disks import datasets_of_guest, disks_of
 from pvefleet.guests.replicas.snapshot_disks import REPLICATION_PREFIX, pools_by_node
 from pvefleet.guests.replicas.state import latest_common_snapshot
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 MAX_LAG_SECONDS = 86400
 """Seconds. If a node's disks are this much older than a replica, the node no longer has the guest's current data."""

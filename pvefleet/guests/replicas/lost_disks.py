@@ -12,7 +12,6 @@ from dataclasses import dataclass
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.replicas.model import ReplicationView, replication_view
 from pvefleet.cluster.replicas.target_only import replicated_datasets
 from pvefleet.cluster.replicas.unavailable_pools import UnavailablePool, unavailable_pool
@@ -23,6 +22,7 @@ from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.replication import ONLY_REPLICAS_REMAIN
 from pvefleet.guests.replicas.state import latest_common_snapshot
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 _GUEST_DATASET = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-disk-[^/]*$")
 _TRANSITIONAL_LOCKS = frozenset({"create", "destroyed"})

@@ -6,14 +6,14 @@ from collections.abc import Iterable, Mapping
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.replicas.target_only import Pool, pool_of, replicated_datasets
 from pvefleet.cluster.replicas.volumes import dataset_of, local_disks
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
 
 REPLICATION_PREFIX = "__replicate_"
 

@@ -7,21 +7,20 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import JobPlace, replication_view
 from pvefleet.cluster.replicas.target_only import Pool, pool_of, replicated_datasets
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.placement.migration_volumes import CopiedVolume, copied_volumes
 from pvefleet.guests.placement.node_fit import migrating_guest, needs_of
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.steps.downtime import ASSUMED_RATE, LONG_SECONDS, CopyEstimate
 from pvefleet.guests.steps.state_deviations import GuestPromise
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 _LIMIT = re.compile(r"\b(migration|restore|default)=(\d+(?:\.\d+)?)")
 _MAX_UNCOUNTED_SECONDS = 3600

@@ -10,7 +10,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.runs.detached_tasks import task_on
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import VerboseRetry
@@ -18,7 +17,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.guests.inventory import guests_by_vmid
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guests_by_vmid
 
 _READS = frozenset({GUEST_CONFIGS, GUESTS, TASKS})
 _SUCCEEDED = "the first start failed, and a second start with --debug succeeded; LXC logs to /run/pve until a restart"

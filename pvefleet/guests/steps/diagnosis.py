@@ -6,10 +6,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from itertools import islice
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.replicas.model import JobPlace
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, remark
 from pvefleet.engine.steps import Diagnosis
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -18,12 +16,13 @@ from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement import prerequisites, transfer_fit
 from pvefleet.guests.placement.fit import Obstacle
 from pvefleet.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory
 
 _Obstacles = Callable[[ClusterFacts, Guest], Iterable[Obstacle]]
 _READS: Reads = frozenset({GUESTS, ROOM, LOCAL_VOLUMES, *REPLICA_READS})

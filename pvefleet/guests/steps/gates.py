@@ -10,16 +10,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.running import has_process, is_running
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.observation import Seen
 from pvefleet.guests.steps.guest_marks import marked_guest
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import lacks_pmxcfs, membership, quorate_nodes, unresponsive_members
+from pvefleet.model.running import has_process, is_running
 
 
 class TargetedGuest(Protocol):
@@ -38,12 +38,6 @@ class TargetedGuest(Protocol):
         """The node's name in hosts.toml."""
 
 
-def quorate_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
-    """Return the responding nodes of the quorate partition. Only their data is authoritative."""
-    main = membership(facts).main
-    return tuple(node for node in facts.responding_nodes if main and main.quorate and node.name in main.viewers)
-
-
 def eligible_target_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes that can receive guests, HA or not: quorate, available to HA and not in maintenance."""
     ha = build_ha_model(facts)
@@ -55,23 +49,10 @@ def eligible_target_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     )
 
 
-def unresponsive_members(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the members of the main partition that did not respond. They may run a guest or hold its replica."""
-    members = membership(facts)
-    heard = {node.name for node in facts.responding_nodes}
-    names = [members.name_of(nodeid) for nodeid in sorted(members.main.members)] if members.main else []
-    return tuple(name for name in names if name not in heard)
-
-
 def all_members_responded(facts: ClusterFacts, *, except_nodes: Collection[str]) -> Verdict:
     """Check that every cluster member has responded, except for the nodes in *except_nodes*."""
     unresponsive = [name for name in unresponsive_members(facts) if name not in except_nodes]
     return unmet(f"cluster member {', '.join(unresponsive)} is unreachable") if unresponsive else MET
-
-
-def lacks_pmxcfs(node: NodeFacts) -> bool:
-    """Return whether the node's pmxcfs is stopped or hung."""
-    return node.pmxcfs.kind is ProblemKind.TIMED_OUT or (node.pmxcfs.is_read and not node.pmxcfs.value.mounted)
 
 
 @cached_per_facts

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.engine.commands import UNLIMITED, Command, Queued
 from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.steps import Step
@@ -14,6 +13,7 @@ from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.storages import shared_storages
+from pvefleet.model.guest import Guest
 
 READS = frozenset({GUEST_MARKS, TASKS})
 """The sections that the checks of such steps read. They are polled often, so the set is small."""

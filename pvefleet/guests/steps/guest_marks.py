@@ -8,12 +8,12 @@ from dataclasses import dataclass
 
 from parsers.task_index import Task
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.runs.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.verdict import MET, Verdict, blocked, failed_permanently, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS, MarkedGuest
-from pvefleet.guests.inventory import CLONE_LOCKS, CLONE_TASKS, CONSOLE_TASKS, held_by_backup
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest_inventory import CLONE_LOCKS, CLONE_TASKS, CONSOLE_TASKS, held_by_backup
 
 TYPE_LABELS = {"qemu": "VM", "lxc": "CT"}
 """Proxmox VE's label for each guest type."""

@@ -10,8 +10,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Blocker, Check, Verdict, blocked, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import count, listed
@@ -26,6 +24,7 @@ from pvefleet.facts.section import Reads
 from pvefleet.guests.steps.diagnosis import placement_diagnosis
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.state_deviations import Deviation, GuestPromise, Outlook, deviations
+from pvefleet.model.guest import Guest, GuestState
 
 READS = frozenset({GUESTS, GUEST_TASKS, HA})
 TIMEOUT = 180.0

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.steps import guest_marks
 from pvefleet.guests.steps.state_deviations import GuestPromise
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 
 
 def guest_repairs(facts: ClusterFacts, *, promise: GuestPromise) -> Iterator[NextStep]:

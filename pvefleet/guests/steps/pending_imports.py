@@ -25,6 +25,7 @@ from pvefleet.findings.output import SAFETY_SOURCE_UNREAD
 from pvefleet.guests.replicas.state import replication_time_of
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.import_commands import end_imports_lines
+from pvefleet.model.membership import quorate_nodes, unresponsive_members
 
 if TYPE_CHECKING:
     from pvefleet.engine.steps import ActionStep
@@ -77,8 +78,8 @@ def with_import_gate(step: ActionStep, *places: Place) -> ActionStep:
 
 def ha_start_places(facts: ClusterFacts, vmids: Iterable[int]) -> Iterator[Place]:
     """Yield where HA would start each guest: on its owner, or on any node if the owner has left the cluster."""
-    owners, quorate = gates.guest_owners(facts).or_else({}), [node.name for node in gates.quorate_nodes(facts)]
-    members = {*quorate, *gates.unresponsive_members(facts)}
+    owners, quorate = gates.guest_owners(facts).or_else({}), [node.name for node in quorate_nodes(facts)]
+    members = {*quorate, *unresponsive_members(facts)}
     for vmid in vmids:
         yield from ((node, vmid) for node in ([owners[vmid]] if owners.get(vmid) in members else quorate))
 
@@ -86,7 +87,7 @@ def ha_start_places(facts: ClusterFacts, vmids: Iterable[int]) -> Iterator[Place
 def no_import_where_ha_starts(facts: ClusterFacts, *, vmids: Iterable[int]) -> Verdict:
     """Check that no import is pending on a node on which HA would start one of these guests."""
     places = tuple(ha_start_places(facts, vmids))
-    if unreachable := next((node for node, _ in places if node in gates.unresponsive_members(facts)), None):
+    if unreachable := next((node for node, _ in places if node in unresponsive_members(facts)), None):
         advice = "restore SSH access, or check pgrep -a pvesm on its console and run ha-manager set SID --state started"
         return unmet(f"{describe_unread(unreachable)}; {advice}")
     return no_import_pending(facts, places=places)

@@ -11,12 +11,12 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 READS = frozenset({GUEST_CONFIGS, GUEST_TASKS})
 _TYPE = re.compile(r"(?:qm|vz)(start|stop|shutdown|reboot)")

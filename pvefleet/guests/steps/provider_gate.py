@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection
 from functools import partial
 
 from pvefleet.cluster.replicas.model import replication_view
-from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Access
@@ -17,8 +16,9 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.guests import providers
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.provider_findings import planned_quorum_findings, planned_storage_findings, running_dependents
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 
 READS = providers.READS | {HA}
 

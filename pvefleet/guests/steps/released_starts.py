@@ -13,10 +13,6 @@ from itertools import groupby
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.nodes.standing import Standing
-from pvefleet.cluster.running import has_process
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -32,6 +28,10 @@ from pvefleet.guests.comparison.compare import INSTANCE_READS, compare_with_conf
 from pvefleet.guests.comparison.model import Difference, Instance
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.pending_imports import blocking_import_findings
+from pvefleet.model.membership import membership, quorate_nodes, unresponsive_members
+from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.running import has_process
+from pvefleet.model.standing import Standing
 
 READS: Reads = frozenset({GUESTS, HA, MACHINE_STATES})
 """The sections that show which guests start."""
@@ -129,7 +129,7 @@ class ReleasedStarts:
     def _gains_quorum(self, facts: ClusterFacts, name: str) -> bool:
         members, node = membership(facts), facts.responding_node(name)
         if node is None:
-            return not (members.main and members.main.quorate and name in gates.unresponsive_members(facts))
+            return not (members.main and members.main.quorate and name in unresponsive_members(facts))
         if self.repairs_pmxcfs and node.quorum.or_none and not node.quorum.value.quorate:
             return False
         # A pmxcfs that is too slow for this poll may be working.
@@ -211,7 +211,7 @@ def _runs_lrm(ha: HaModel, node: str) -> bool:
 
 def _is_member_elsewhere(facts: ClusterFacts, name: str) -> bool:
     """Check that corosync is not running on the host, although a quorate node sees a member with its node ID."""
-    node, quorate = facts.responding_node(name), {member.name for member in gates.quorate_nodes(facts)}
+    node, quorate = facts.responding_node(name), {member.name for member in quorate_nodes(facts)}
     is_stopped = node is not None and node.quorum.kind is ProblemKind.FAILED
     return is_stopped and not quorate.isdisjoint(membership(facts).seen_by(name))
 
@@ -262,7 +262,7 @@ def _has_cluster_vmid(facts: ClusterFacts, instance: Instance) -> bool:
 def _other_owner(facts: ClusterFacts, start: _Start) -> str:
     """Return a clause if the quorate partition does not assign the guest to the member that would start it."""
     ha = build_ha_model(facts)
-    is_authoritative = any(node.name == ha.source_node for node in gates.quorate_nodes(facts))
+    is_authoritative = any(node.name == ha.source_node for node in quorate_nodes(facts))
     if not ha.guests.is_read or not is_authoritative or start.owner in hosts_outside_cluster(facts):
         return ""
     if (owner := ha.owner(start.vmid)) is None:

@@ -7,15 +7,14 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import IntEnum
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 
 _HA_TYPES = {"qemu": "vm", "lxc": "ct"}
 _HA_TRANSITIONS = frozenset({"migrate", "relocate", "request_start", "request_start_balance", "request_stop"})

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.unread_sources import fix_for_timeout
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
@@ -17,6 +16,7 @@ from pvefleet.facts.database.tree_program import guest_owners
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.findings import database as kinds
+from pvefleet.model.membership import membership
 from pvefleet.recovery.database import sources
 from pvefleet.recovery.database.sources import BackupFit, RatedBackup
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.nodes.health import unread_source_findings
 from pvefleet.cluster.nodes.unreachable import unreachable_node_findings
 from pvefleet.cluster.report import ClusterReport
@@ -16,6 +15,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseDefect
 from pvefleet.findings.database import DATABASE_DAMAGED, DATABASE_STOPS_PMXCFS
+from pvefleet.model.membership import membership
 from pvefleet.recovery.database import sources
 from pvefleet.recovery.database.sources import BackupFit, RatedBackup
 

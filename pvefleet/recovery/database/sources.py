@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
-from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
 from pvefleet.facts.database.tree_program import guest_owners
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.model.membership import membership
 
 
 class BackupFit(StrEnum):

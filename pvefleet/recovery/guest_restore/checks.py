@@ -8,9 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import in_no_cluster, membership
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.quorum.expected_votes import offline_nodes
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.target_only import pool_of
@@ -24,6 +21,9 @@ from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guests.steps import gates
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import in_no_cluster, lacks_pmxcfs, membership, quorate_nodes
+from pvefleet.model.outside_hosts import hosts_outside_cluster
 from pvefleet.recovery.guest_restore.archive_check import DAMAGED
 from pvefleet.recovery.guest_restore.premise import OldVolume, RestoredGuest
 
@@ -33,7 +33,7 @@ def cluster_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
     responding = facts.responding_nodes
     if not membership(facts).peers and len(responding) == 1 and in_no_cluster(responding[0]):
         return tuple(responding)
-    return gates.quorate_nodes(facts)
+    return quorate_nodes(facts)
 
 
 def _ownership_sources(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
@@ -43,7 +43,7 @@ def _ownership_sources(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
 @cached_per_facts
 def nodes_without_pmxcfs(facts: ClusterFacts) -> frozenset[str]:
     """Return the quorate nodes whose pmxcfs is stopped or hung. A restore changes nothing on them."""
-    return frozenset(node.name for node in cluster_nodes(facts) if gates.lacks_pmxcfs(node))
+    return frozenset(node.name for node in cluster_nodes(facts) if lacks_pmxcfs(node))
 
 
 def writable_nodes(facts: ClusterFacts) -> tuple[str, ...]:

@@ -30,7 +30,7 @@ from pvefleet.findings.restore_points import SECOND_STORAGE_FIX
 from pvefleet.guests.backup import hold
 from pvefleet.guests.backup.backups import job_coverage
 from pvefleet.guests.backup.restore_points import restore_points
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.node_runtime.allow_list.lines import without_digits
 from pvefleet.recovery.guest_restore.options import RestoreOptions, format_time
 

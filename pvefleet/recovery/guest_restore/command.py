@@ -12,8 +12,8 @@ from pvefleet.core.typed_time import parse_time
 from pvefleet.evidence.command import parse_off_statements
 from pvefleet.failover.command import listed_node
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selector import parse
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.recovery.guest_restore.choice_command import find_backups
 from pvefleet.recovery.guest_restore.options import RestoreOptions, Start
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests

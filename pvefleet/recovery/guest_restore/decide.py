@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.advice import suggest
@@ -22,13 +21,14 @@ from pvefleet.failover.starts import DEFAULT_START, forecast_states, is_wanted_r
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
 from pvefleet.guests import owed
 from pvefleet.guests.backup import hold, other_site, standby
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.old_volumes import own_local_volumes
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.guests.startup import start_rank
 from pvefleet.guests.storages import storages_of
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 from pvefleet.recovery.guest_restore import checks, earlier_takeovers, originals, takeover
 from pvefleet.recovery.guest_restore.archive_check import restore_detects_damage
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup

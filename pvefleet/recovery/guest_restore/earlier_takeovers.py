@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.inventory import Standby
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.guests.backup import other_site
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.selector import named_vmids, parse
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.recovery.guest_restore import checks
 from pvefleet.recovery.guest_restore.choice import ChosenBackup, points_of
 from pvefleet.recovery.guest_restore.options import RestoreOptions

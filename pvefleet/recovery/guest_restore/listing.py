@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.advice import native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -25,9 +24,10 @@ from pvefleet.findings.restore_points import (
 )
 from pvefleet.guests.backup.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.guests.findings import has_unparsable_output, reading_findings, uncertain_match_findings
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope, tags_of
 from pvefleet.guests.selector import Candidate, Selection, Selector, SelectorError, TermKind, select
+from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.membership import membership
 from pvefleet.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
 
 _GUEST_NAME = re.compile(r"[A-Za-z][A-Za-z0-9.-]*")

@@ -9,10 +9,7 @@ from itertools import count
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import guest_uid
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum.expected_votes import are_confirmed_down
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.target_only import pool_of, unavailable_for_guest
@@ -47,12 +44,15 @@ from pvefleet.guests.comparison.compare import compare_with_config
 from pvefleet.guests.comparison.disks import missing_disks
 from pvefleet.guests.comparison.findings import data_finding, doubt_findings
 from pvefleet.guests.comparison.staleness import awaits_verification, is_from_rebuild, recent_rebuild
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.replicas.state import latest_common_snapshot
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import membership
 from pvefleet.recovery.guest_restore import checks
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.premise import OldVolume

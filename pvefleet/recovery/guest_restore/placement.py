@@ -10,8 +10,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
 from pvefleet.evidence.last_write import LastWriteBounds
@@ -27,6 +25,7 @@ from pvefleet.guests.placement.fit import Need
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.guests.storages import storages_of
+from pvefleet.model.guest import Guest, GuestState
 from pvefleet.recovery.guest_restore.checks import writable_nodes
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.storage.operations import allocates_thinly

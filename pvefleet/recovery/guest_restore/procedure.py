@@ -47,11 +47,12 @@ from pvefleet.guests import owed
 from pvefleet.guests.backup import hold, standby
 from pvefleet.guests.comparison import compare
 from pvefleet.guests.comparison.findings import data_finding
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.copy_estimate import estimate_restore
 from pvefleet.guests.steps.downtime import LONG_SECONDS
 from pvefleet.guests.steps.pending_imports import stale_import_findings
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import unresponsive_members
 from pvefleet.recovery.guest_restore import notes, steps
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.decide import Decision, decide_restore, restore_row
@@ -145,7 +146,7 @@ class RestoreGuests(Procedure[Premise]):
             yield from filter(None, (data_finding(facts, comparison, vmid) for vmid in sorted(unconfigured)))
         if self._is_empty:
             return
-        for member in gates.unresponsive_members(facts):
+        for member in unresponsive_members(facts):
             message = f"{member} is a cluster member but is unreachable, so its guests and backups are unknown"
             yield MEMBER_NOT_CHECKED.finding(member, message)
         decision = self._decide(facts)

@@ -17,10 +17,10 @@ from pvefleet.findings.guest_restore import DELETED_GUESTS_SKIPPED
 from pvefleet.findings.standby import SOURCE_BACKUPS_MISSING, SOURCE_GUESTS_UNKNOWN
 from pvefleet.guests.backup.other_site import SiteGuests, link_of
 from pvefleet.guests.backup.restore_points import restore_points
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.selector import Candidate, SelectorScope, TermKind, parse, select
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.recovery.guest_restore.choice import points_of
 from pvefleet.recovery.guest_restore.options import RestoreOptions
 

@@ -9,7 +9,6 @@ from itertools import count
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
@@ -25,6 +24,7 @@ from pvefleet.guests.backup.other_site import SiteLink
 from pvefleet.guests.backup.restore_tests import guest_identity
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.placement.target_node import target_node
+from pvefleet.model.guest import Guest
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.options import RestoreOptions

@@ -20,7 +20,7 @@ from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.backup import other_site
 from pvefleet.guests.backup.other_site import SiteGuests
-from pvefleet.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 from pvefleet.recovery.guest_restore.choice import ChosenBackup, planning_options
 from pvefleet.recovery.guest_restore.options import RestoreOptions
 from pvefleet.recovery.guest_restore.takeover import mapped_backup, site_link

@@ -20,10 +20,10 @@ from pvefleet.facts.guests.vmid_rules import VmidRules
 from pvefleet.findings.guest_restore import VMID_IN_USE
 from pvefleet.findings.restore_tests import NO_NODE_FOR_TEST, TEMPLATES_NOT_TESTED, TEST_MAY_FILL_STORAGE
 from pvefleet.guests.backup.restore_tests import guest_identity, marker, recorded_tests
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.needs import MIB, Needs
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
+from pvefleet.model.guest_inventory import guests_by_vmid
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.options import RestoreOptions

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator
 
-from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.finding import Finding
@@ -15,6 +14,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings import node_restore as kinds
 from pvefleet.findings.evidence import SIGN_OF_LIFE
 from pvefleet.guests.steps.gates import format_vmids
+from pvefleet.model.membership import in_no_cluster, membership
 from pvefleet.recovery.backup.contents import DATABASE, Backup, HostFiles, describe_secrets
 from pvefleet.recovery.backup.withheld import WithheldFile
 from pvefleet.recovery.node_restore import host_files

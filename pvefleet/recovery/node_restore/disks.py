@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.cluster.replicas.target_only import Pool, describe_writes, pool_of, unavailable_for_guest
 from pvefleet.cluster.replicas.volumes import dataset_of, disk_volumes
@@ -21,7 +19,8 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.comparison import compare
 from pvefleet.guests.comparison.model import Comparison
 from pvefleet.guests.comparison.staleness import HOLDER, is_from_rebuild
-from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.model.guest import Guest
+from pvefleet.model.membership import membership, quorate_nodes
 from pvefleet.storage.types import is_local_zfs, type_of
 
 READS = frozenset({HELD_VOLUMES, ZFS, REPLICA_FILES}) | compare.VOLUME_READS

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from parsers import storage_cfg
 from parsers.errors import ParseError
 from pvefleet.cluster.replicas.target_only import pool_of, unavailable_for_guest
-from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
@@ -18,12 +17,13 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.guests.comparison.model import Difference
 from pvefleet.guests.comparison.staleness import holds_rebuilt_guests, is_from_rebuild
 from pvefleet.guests.comparison.unconfigured import owed_without_config
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.owed import WITHOUT_CONFIG, ended_holds, owed_starts, recorded_starts
 from pvefleet.guests.start_checks import missing_options
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.model.guest import GuestState
+from pvefleet.model.guest_inventory import guests_by_vmid
 from pvefleet.recovery.node_restore import host_files
 from pvefleet.recovery.node_restore.cluster_files import withheld_options
 from pvefleet.recovery.node_restore.disks import disk_problem, is_releasable, open_doubt

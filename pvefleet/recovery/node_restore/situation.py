@@ -12,7 +12,6 @@ from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
 from parsers.errors import ParseError
 from parsers.ip_addr import Interface
-from pvefleet.cluster.membership import in_no_cluster, own_conf
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
@@ -27,6 +26,7 @@ from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.guests.comparison.compare import compare_with_config
 from pvefleet.guests.comparison.model import Archives, Comparison
+from pvefleet.model.membership import in_no_cluster, own_conf
 from pvefleet.recovery.backup.contents import Backup, BackupFile, HostFiles
 from pvefleet.recovery.node_restore.cluster_files import guest_configs
 from pvefleet.recovery.node_restore.network import NetworkPlan, network_files, plan_network

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.runs import detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.formatting import listed
@@ -34,6 +33,7 @@ from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.guests.steps.pending_imports import no_import_pending
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.membership.join_checks import login_works
+from pvefleet.model.membership import membership
 from pvefleet.recovery.node_restore import disks, replication_jobs
 from pvefleet.recovery.node_restore.checks import has_ssh_responded, membership_signs
 from pvefleet.recovery.node_restore.node_program import REVERT_SECONDS

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.advice import (
     Fix,
     NextStep,
@@ -27,10 +26,11 @@ from pvefleet.guests.comparison.advice import NOT_DESTROYED, move_config
 from pvefleet.guests.comparison.findings import data_finding, discrepancy_findings, doubt_findings
 from pvefleet.guests.comparison.model import Comparison
 from pvefleet.guests.comparison.staleness import awaits_verification, is_from_rebuild, listed_backups
-from pvefleet.guests.inventory import guests_by_vmid
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.start_checks import missing_options, missing_options_finding
-from pvefleet.guests.steps.gates import quorate_nodes
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guests_by_vmid
+from pvefleet.model.membership import quorate_nodes
 from pvefleet.recovery.node_restore import disks
 
 

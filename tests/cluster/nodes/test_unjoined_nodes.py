@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.nodes.standing import without_unjoined_nodes
+from pvefleet.model.standing import without_unjoined_nodes
 from tests.support.in_memory.world import World
 
 

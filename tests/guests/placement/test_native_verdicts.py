@@ -11,17 +11,17 @@ from typing import Any
 import pytest
 
 from parsers import storage_cfg
-from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.replicas.model import JobPlace
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.replication import VOLUME_NOT_REPLICABLE
 from pvefleet.findings.snapshots import ROLLBACK_DELETES_SNAPSHOTS, ROLLBACK_IMPOSSIBLE
 from pvefleet.guests.backup.backups import disks_outside_backup
-from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.placement.node_fit import can_migrate
 from pvefleet.guests.placement.replica_fit import replica_fit_findings
 from pvefleet.guests.placement.storage_map import StorageMap
 from pvefleet.migration.migrate_and_failback import Migrate
+from pvefleet.model.guest import Guest
+from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import plan_deletions
 from pvefleet.snapshots.rollback import RollbackGuest

@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from pvefleet.agent import black_box_content
-from pvefleet.cluster.membership import membership
 from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import planning, runs
@@ -20,6 +19,7 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.guest_power.procedures import StartGuests
 from pvefleet.guests.backup.restore_tests import marker
+from pvefleet.model.membership import membership
 from pvefleet.recovery.guest_restore.options import RestoreOptions, Start
 from pvefleet.recovery.guest_restore.trial import RunRestoreTests
 from pvefleet.recovery.guest_restore.trial_command import restore_test

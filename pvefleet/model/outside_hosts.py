@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.membership import in_no_cluster, newest_corosync_conf, own_conf, was_removed
-from pvefleet.cluster.nodes.standing import Standing
 from pvefleet.core.fingerprint import is_in_another_cluster
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.membership import in_no_cluster, newest_corosync_conf, own_conf, was_removed
+from pvefleet.model.standing import Standing
 
 STANDING_DESCRIPTIONS = {
     Standing.ALONE: "is not in a cluster",

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.fingerprint import is_in_another_cluster
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.quorum.corosync import ConfFile
+from pvefleet.model.cached_per_facts import cached_per_facts
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,3 +174,22 @@ def is_split_without_quorum(facts: ClusterFacts) -> bool:
     viewers = {name for part in members.partitions for name in part.viewers}
     is_split = len(members.partitions) > 1 and not any(part.quorate for part in members.partitions)
     return is_split and viewers == {peer.name for peer in members.peers}
+
+
+def quorate_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
+    """Return the responding nodes of the quorate partition. Only their data is authoritative."""
+    main = membership(facts).main
+    return tuple(node for node in facts.responding_nodes if main and main.quorate and node.name in main.viewers)
+
+
+def unresponsive_members(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the members of the main partition that did not respond. They may run a guest or hold its replica."""
+    members = membership(facts)
+    heard = {node.name for node in facts.responding_nodes}
+    names = [members.name_of(nodeid) for nodeid in sorted(members.main.members)] if members.main else []
+    return tuple(name for name in names if name not in heard)
+
+
+def lacks_pmxcfs(node: NodeFacts) -> bool:
+    """Return whether the node's pmxcfs is stopped or hung."""
+    return node.pmxcfs.kind is ProblemKind.TIMED_OUT or (node.pmxcfs.is_read and not node.pmxcfs.value.mounted)

@@ -3,10 +3,21 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import StrEnum
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.nodes.standing import Standing
-from pvefleet.cluster.report import GuestState
+from pvefleet.model.standing import Standing
+
+
+class GuestState(StrEnum):
+    """The state of a guest, as its node reports it."""
+
+    RUNNING = "running"
+    STOPPED = "stopped"
+    OTHER = "other"
+    """Another state that Proxmox VE reports; see ``detail``."""
+    UNKNOWN = "unknown"
+    """The owner or its guest lists were not read."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,8 +12,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.guest_inventory import Guest, GuestInventory, OutsideHost
-from pvefleet.cluster.nodes.standing import Standing
+from pvefleet.model.guest import Guest, GuestInventory, OutsideHost
+from pvefleet.model.standing import Standing
 
 _IDENTIFIERS = (re.compile(r"\buuid=([0-9a-fA-F-]{36})"), re.compile(r"((?:[0-9a-fA-F]{2}:){5}[0-9a-fA-F]{2})"))
 """A VM's UUID, and MAC addresses."""

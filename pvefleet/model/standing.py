@@ -6,10 +6,9 @@ from collections.abc import Collection
 from dataclasses import replace
 from enum import StrEnum
 
-from pvefleet.cluster.membership import in_no_cluster, membership, newest_corosync_conf, own_conf
-from pvefleet.cluster.verdict import Check, Verdict
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.corosync import ConfFile
+from pvefleet.model.membership import in_no_cluster, membership, newest_corosync_conf, own_conf
 
 
 class Standing(StrEnum):
@@ -65,11 +64,6 @@ def without_unjoined_nodes(facts: ClusterFacts, *, keep: Collection[str] = ()) -
     named = {node.name for file in files if file is not None for node in file.conf.nodes}
     kept = tuple(node for node in facts.nodes if node.pve_name in named or node.name in keep)
     return replace(facts, nodes=kept) if named else facts
-
-
-def check_cluster_nodes(facts: ClusterFacts, *, check: Check) -> Verdict:
-    """Run *check* on only the nodes that belong to the cluster."""
-    return check(restrict_to_nodelist(facts))
 
 
 def node_standing(facts: ClusterFacts, name: str) -> Standing:

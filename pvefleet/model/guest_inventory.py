@@ -4,7 +4,7 @@ The owner comes from ``.vmlist`` on a cluster member, preferably one of the quor
 configuration. The owner's copy is preferred to other copies, and a parsable copy to an unparsable one. The run state
 comes only from the owner.
 
-A node outside the cluster has its own inventory: see :mod:`pvefleet.guests.outside_nodes`.
+A node outside the cluster has its own inventory: see :mod:`pvefleet.model.outside_guests`.
 """
 
 from __future__ import annotations
@@ -13,17 +13,16 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.guest_inventory import Dispute, Guest, GuestInventory
-from pvefleet.cluster.membership import Membership, membership
-from pvefleet.cluster.nodes.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.nodes.standing import Standing
-from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.guests.outside_nodes import merge_standalone_nodes, with_outside_nodes
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guest import Dispute, Guest, GuestInventory, GuestState
+from pvefleet.model.membership import Membership, membership
+from pvefleet.model.outside_guests import merge_standalone_nodes, with_outside_nodes
+from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.standing import Standing
 
 _Place = tuple[str, str]
 """A guest's owner, by its name in the cluster, and the guest's type."""
