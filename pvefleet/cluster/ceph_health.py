@@ -18,6 +18,7 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP, CephDaemons, CephFacts
 from pvefleet.findings.ceph import NOOUT_STILL_SET
+from pvefleet.model.names import node_names
 
 T = TypeVar("T")
 
@@ -46,9 +47,9 @@ def osd_hosts(facts: ClusterFacts) -> dict[int, str]:
 
     The directory is empty if the disk was dead at boot. A CRUSH host that is no known node keeps its own name.
     """
-    names = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     tree = _first_answer(ceph.hosts for ceph in _queried_ceph_facts(facts)).or_else(())
-    hosts = {osd: names.get(host.name, host.name) for host in tree for osd in host.osds}
+    hosts = {osd: names.in_inventory(host.name) for host in tree for osd in host.osds}
     for node in facts.responding_nodes:
         if node_daemons := ceph_daemons_of(facts, node.name):
             hosts |= dict.fromkeys(node_daemons.osds, node.name)

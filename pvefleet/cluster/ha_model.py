@@ -17,6 +17,8 @@ from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.pve.ha import HA, HaFiles, HaUnits, Watchdog
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import Membership, in_no_cluster, membership
+from pvefleet.model.names import NodeNames, node_names
+from pvefleet.model.ownership import GuestList, reported_guests
 
 HA_STATUS_MAX_AGE = 30.0
 """A CRM or LRM whose status is older than this is presumed dead, as in ``ha-manager status``."""
@@ -81,7 +83,7 @@ class HaModel:
     groups: Seen[Mapping[str, HaGroup]]
     rules: Seen[tuple[HaRule, ...]]
     node_states: Mapping[str, str]
-    guests: Seen[Mapping[int, tuple[str, str]]]
+    guests: Seen[GuestList]
     lrms: tuple[HaNode, ...]
     major_versions: Mapping[str, int]
     rule_changes_need_resources: bool = False
@@ -151,13 +153,13 @@ class HaModel:
 @cached_per_facts
 def build_ha_model(facts: ClusterFacts) -> HaModel:
     """Return the cluster-wide HA model. It is empty if the HA files could not be read on any node."""
-    aliases = {node.pve_name: node.name for node in facts.nodes if node.pve_name != node.name}
+    names = node_names(facts)
     members = membership(facts)
     source = _source_node(facts, members)
     files = _ha_files(source)
-    manager = _manager_status(files, aliases)
+    manager = _manager_status(files, names)
     resources = files.resources.or_none if files else None
-    agents = _ha_nodes(facts, members, files, manager, aliases)
+    agents = _ha_nodes(facts, members, files, manager, names)
     manager = with_inferred_disarm(manager, agents, files.present if files else ())
     groups = files.groups.or_none if files else None
     rules = files.rules.or_none if files else None
@@ -173,13 +175,13 @@ def build_ha_model(facts: ClusterFacts) -> HaModel:
         services={service.sid: service for service in manager.services} if manager else {},
         groups=Seen.derived(
             "the HA groups",
-            None if groups is None else {group.name: _with_inventory_names(group, aliases) for group in groups},
+            None if groups is None else {group.name: _with_inventory_names(group, names) for group in groups},
         ),
         rules=Seen.derived(
-            "the HA rules", None if rules is None else tuple(_with_inventory_names(rule, aliases) for rule in rules)
+            "the HA rules", None if rules is None else tuple(_with_inventory_names(rule, names) for rule in rules)
         ),
         node_states=dict(manager.node_status) if manager else {},
-        guests=Seen.derived("the guest list", _guest_owners(facts, source, aliases)),
+        guests=reported_guests(facts),
         lrms=agents,
         major_versions={
             node.name: major for node in facts.responding_nodes if (major := _major_version(node)) is not None
@@ -215,41 +217,31 @@ def _ha_files(node: NodeFacts | None) -> HaFiles | None:
     return node[HA].files.or_none if node else None
 
 
-def _manager_status(files: HaFiles | None, aliases: Mapping[str, str]) -> ManagerStatus | None:
+def _manager_status(files: HaFiles | None, names: NodeNames) -> ManagerStatus | None:
     manager = files.manager.or_none if files else None
-    if manager is None or not aliases:
+    if manager is None or all(name == pve_name for name, pve_name in names.cluster_names.items()):
         return manager
     return replace(
         manager,
-        master_node=aliases.get(manager.master_node, manager.master_node) if manager.master_node else None,
-        node_status=tuple((aliases.get(node, node), state) for node, state in manager.node_status),
-        maintenance_requested=tuple(aliases.get(node, node) for node in manager.maintenance_requested),
+        master_node=names.in_inventory(manager.master_node) if manager.master_node else None,
+        node_status=tuple((names.in_inventory(node), state) for node, state in manager.node_status),
+        maintenance_requested=tuple(names.in_inventory(node) for node in manager.maintenance_requested),
         services=tuple(
             replace(
                 service,
-                node=aliases.get(service.node, service.node),
-                target=aliases.get(service.target, service.target) if service.target else None,
-                maintenance_node=aliases.get(service.maintenance_node or "", service.maintenance_node),
+                node=names.in_inventory(service.node),
+                target=names.in_inventory(service.target) if service.target else None,
+                maintenance_node=names.in_inventory(service.maintenance_node) if service.maintenance_node else None,
             )
             for service in manager.services
         ),
     )
 
 
-def _with_inventory_names(group_or_rule: GroupOrRule, aliases: Mapping[str, str]) -> GroupOrRule:
+def _with_inventory_names(group_or_rule: GroupOrRule, names: NodeNames) -> GroupOrRule:
     return replace(
-        group_or_rule, nodes=tuple((aliases.get(node, node), priority) for node, priority in group_or_rule.nodes)
+        group_or_rule, nodes=tuple((names.in_inventory(node), priority) for node, priority in group_or_rule.nodes)
     )
-
-
-def _guest_owners(
-    facts: ClusterFacts, source: NodeFacts | None, aliases: Mapping[str, str]
-) -> Mapping[int, tuple[str, str]] | None:
-    candidates = [source, *facts.responding_nodes] if source else list(facts.responding_nodes)
-    owned = next((node.guests_owned.value for node in candidates if node and node.guests_owned.or_none), None)
-    if owned is None:
-        return None
-    return {guest.vmid: (aliases.get(guest.node, guest.node), guest.type) for guest in owned.guests}
 
 
 def _ha_nodes(
@@ -257,15 +249,15 @@ def _ha_nodes(
     members: Membership,
     files: HaFiles | None,
     manager: ManagerStatus | None,
-    aliases: Mapping[str, str],
+    names: NodeNames,
 ) -> tuple[HaNode, ...]:
     by_name = {node.name: node for node in facts.nodes}
     known = manager.node_status if manager else ()
-    names = (*by_name, *(peer.name for peer in members.peers), *(node for node, _ in known))
-    lrm_statuses = {aliases.get(node, node): seen.or_none for node, seen in files.lrms} if files else {}
+    all_nodes = (*by_name, *(peer.name for peer in members.peers), *(node for node, _ in known))
+    lrm_statuses = {names.in_inventory(node): seen.or_none for node, seen in files.lrms} if files else {}
     ids = {peer.name: peer.nodeid for peer in members.peers}
     agents = []
-    for name in dict.fromkeys(names):
+    for name in dict.fromkeys(all_nodes):
         node = by_name.get(name)
         own_files = _ha_files(node)
         status, clock = lrm_statuses.get(name), files.clock if files else 0.0

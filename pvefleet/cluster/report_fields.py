@@ -33,6 +33,7 @@ from pvefleet.findings.quorum import (
 )
 from pvefleet.findings.replication import REPLICATION_STATE_UNKNOWN
 from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.ownership import reported_guests
 
 _SEVERITY_ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
 _UNREAD_STATE = (SOURCE_NOT_RECORDED, BACKUP_AGE_UNKNOWN, REPLICATION_STATE_UNKNOWN, STORAGE_SNAPSHOTS_UNREAD)
@@ -96,12 +97,8 @@ def common_fields(
             ordered, nodes_read, unparsable or any(finding.code == OUTPUT_UNPARSABLE for finding in ordered)
         ),
         "is_config_only": facts.is_config_only,
-        "guests_known": _has_guest_list(facts),
+        "guests_known": reported_guests(facts).is_read,
     }
-
-
-def _has_guest_list(facts: ClusterFacts) -> bool:
-    return any(node.guests_owned.or_none for node in facts.nodes)
 
 
 def live_state_finding(facts: ClusterFacts) -> Finding:
@@ -114,7 +111,7 @@ def live_state_finding(facts: ClusterFacts) -> Finding:
     )
     message = "only the configuration was checked; the live state is unknown"
     evidence = [*facts.saved_copy.caveats, *(f"not checked: {subject}" for subject in unknown)]
-    if not _has_guest_list(facts):
+    if not reported_guests(facts).is_read:
         message = "the guests are unknown, because the copy has no nodes directory"
         evidence.insert(0, "not checked: guests and HA; copy all of /etc/pve with tar or cp -r")
     return SOURCE_NOT_RECORDED.finding("file", message, evidence)

@@ -27,6 +27,8 @@ from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.replication import POWER_ON_OVERWRITES_DATA
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import in_no_cluster, membership
+from pvefleet.model.names import node_names
+from pvefleet.model.ownership import owners_in, reported_guests
 
 _CHECK_BEFORE_POWER_ON = (
     remark("It was not checked whether the return of {subject} would overwrite unreplicated data"),
@@ -73,10 +75,15 @@ class DisplacedGuest:
 
 def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]:
     """Yield the guests that may have unreplicated data on *node*. Requires the REPLICATION and HA sections."""
-    nodes = {other.pve_name: other for other in facts.nodes}
-    target = facts.node(node).pve_name
+    names = node_names(facts)
+    nodes = {other.name: other for other in facts.nodes}
+    target = names.in_cluster(node)
     jobs, owners = _jobs_and_owners(facts)
-    leading = [job for job in jobs if not job.remove_job and _leads_to(job, owners.get(job.guest, target), target)]
+    leading = [
+        job
+        for job in jobs
+        if not job.remove_job and _leads_to(job, names.in_cluster(owners.get(job.guest, node)), target)
+    ]
     if not leading:
         return
     remembered = last_seen_guests(facts, node)
@@ -90,11 +97,10 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
         not_reversed = job.source == target
         if done is not None and job.guest in done and not not_reversed:
             continue
-        name = nodes[owner].name if owner in nodes else owner
         was_there = not_reversed or job.guest in remembered
         yield DisplacedGuest(
             job=job,
-            owner=name,
+            owner=owner,
             confirmed=done is not None or was_there,
             new_job=held is not None and job.guest not in held and not was_there,
             fails_back=(job.guest, False) in moves,
@@ -203,7 +209,7 @@ def _failback_steps(facts: ClusterFacts, guests: Sequence[DisplacedGuest]) -> It
 
 
 def _owns_guests(facts: ClusterFacts, node: str) -> bool:
-    return facts.node(node).pve_name in _jobs_and_owners(facts)[1].values()
+    return node in _jobs_and_owners(facts)[1].values()
 
 
 def _step_without_runbook(guests: Sequence[DisplacedGuest]) -> NextStep | None:
@@ -267,7 +273,7 @@ def is_return_unchecked(facts: ClusterFacts, node: str, endangered: Sequence[Dis
     if endangered is None or not quorate:
         return False
     are_jobs_known = any(peer[REPLICATION].jobs.or_none for peer in quorate)
-    if not (are_jobs_known and any(peer.guests_owned.or_none for peer in quorate)):
+    if not (are_jobs_known and reported_guests(facts, needs_quorum=True).is_read):
         return True
     if any(not guest.confirmed for guest in endangered):
         return True
@@ -308,12 +314,11 @@ def failback_enabled(ha: HaModel, resource: HaResource) -> bool:
     return ha.all_support_rules is not False and resource.failback is not False
 
 
-def _jobs_and_owners(facts: ClusterFacts) -> tuple[tuple[ReplicationJob, ...], dict[int, str]]:
+def _jobs_and_owners(facts: ClusterFacts) -> tuple[tuple[ReplicationJob, ...], Mapping[int, str]]:
     """Return the jobs and each guest's owner, as the quorate nodes report them."""
     quorate = _quorate_nodes(facts)
     file = next((node[REPLICATION].jobs.value for node in quorate if node[REPLICATION].jobs.or_none), None)
-    owned = next((node.guests_owned.value for node in quorate if node.guests_owned.or_none), None)
-    return file.jobs if file else (), {guest.vmid: guest.node for guest in owned.guests} if owned else {}
+    return file.jobs if file else (), owners_in(reported_guests(facts, needs_quorum=True).or_else({}))
 
 
 def _leads_to(job: ReplicationJob, owner: str, target: str) -> bool:

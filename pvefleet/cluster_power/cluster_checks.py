@@ -21,6 +21,7 @@ from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.guests.steps.start_stop import GuestStart
 from pvefleet.maintenance import unplanned_guests
 from pvefleet.model.membership import is_standalone_host, membership
+from pvefleet.model.ownership import unanimous_owners
 from pvefleet.model.running import is_running
 
 BootIds = Mapping[str, str]
@@ -105,7 +106,7 @@ def all_guests_running(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], k
 
 
 def _running(facts: ClusterFacts, guests: Sequence[ClusterGuest], key: str, *, strict: bool) -> Verdict:
-    waiting, failed, owners = [], [], gates.guest_owners(facts).or_else({})
+    waiting, failed, owners = [], [], unanimous_owners(facts).or_else({})
     for guest in guests:
         runs = is_running(facts, guest.node, guest.vmid)
         if runs is None:
@@ -134,7 +135,7 @@ def _while_tasks_run(facts: ClusterFacts, tasks: Iterable[tuple[str, str]], why:
 
 def unmoved_guests_run_nowhere_else(facts: ClusterFacts, *, starts: Sequence[GuestStart]) -> Verdict:
     """Check the guests that their planned node may still own. That node cannot start a guest that has moved away."""
-    owners = gates.guest_owners(facts).or_else({})
+    owners = unanimous_owners(facts).or_else({})
     unmoved = [start for start in starts if owners.get(start.vmid, start.target) == start.target]
     return gates.runs_nowhere_else(facts, guests=unmoved)
 

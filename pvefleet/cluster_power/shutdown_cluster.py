@@ -57,6 +57,7 @@ from pvefleet.maintenance.ceph_steps import CephBefore
 from pvefleet.maintenance.guest_verdicts import SHUT_DOWN
 from pvefleet.model.guest import Guest, GuestState
 from pvefleet.model.guest_inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.model.names import node_names
 
 READS = frozenset(
     {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}
@@ -244,7 +245,7 @@ class ShutdownCluster(Procedure[Premise]):
             kept_off=autostart.guests_to_keep_off(facts),
             offline=ha.offline,
             marks_nodes=True,
-            hostnames={node.name: node.pve_name for node in facts.nodes},
+            hostnames=node_names(facts).cluster_names,
         )
 
     def _local_node(self, facts: ClusterFacts) -> str:

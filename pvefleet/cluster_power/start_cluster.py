@@ -54,6 +54,7 @@ from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.ceph_steps import CephBefore
 from pvefleet.model.guest import GuestState
 from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.ownership import unanimous_owners
 
 READS = frozenset({GUEST_MARKS, HA, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}).union(
     owed.READS, keep_in_place.READS, provider_order.READS
@@ -190,7 +191,7 @@ class StartCluster(Procedure[Premise]):
         for node in facts.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
-        owners = gates.guest_owners(facts).or_else({})
+        owners = unanimous_owners(facts).or_else({})
         yield from pending_imports.blocking_import_findings(facts, ((node, vmid) for vmid, node in owners.items()))
         yield from self._guest_findings(facts)
         if self.ran is None:

@@ -31,6 +31,7 @@ from pvefleet.findings.totem import (
     QDEVICE_NEEDS_LINK_0,
 )
 from pvefleet.model.membership import membership
+from pvefleet.model.names import node_names
 
 _IP = IPv4Address | IPv6Address
 
@@ -65,7 +66,7 @@ class LinkFacts(AddressProbe):
 
 def collect_link_facts(facts: ClusterFacts, probe: AddressProbe) -> LinkFacts:
     """Combine the probe results *probe* with the current link states."""
-    names = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts).inventory_names
     rows = link_rows(facts, membership(facts))
     return LinkFacts(probe.configured, probe.answered, probe.versions, rows, names)
 

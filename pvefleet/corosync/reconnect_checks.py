@@ -18,6 +18,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED, RECONNECTION_DISCARDS_CHANGES
 from pvefleet.model.membership import membership
+from pvefleet.model.ownership import guest_list_of, owners_in
 
 READS = frozenset({DATABASE, GUESTS, HA})
 _AWAIT_RESET = (
@@ -70,18 +71,12 @@ def guests_run_on_their_owners(facts: ClusterFacts) -> Verdict:
         if processes is None or owners is None:
             return unmet(f"could not determine whether {node.name} runs a guest of another node")
         for vmid in sorted(processes.with_process):
-            if owners.get(vmid) != node.pve_name:
+            if (owner := owners.get(vmid, "no node")) != node.name:
                 return unmet(
-                    f"guest {vmid} runs on {node.name}, but would belong to {owners.get(vmid, 'no node')} after the "
+                    f"guest {vmid} runs on {node.name}, but would belong to {owner} after the "
                     f"nodes reconnect; first shut down the instance on {node.name} from inside the guest"
                 )
     return MET
-
-
-def _owners(facts: ClusterFacts, name: str) -> dict[int, str] | None:
-    node = facts.responding_node(name)
-    guest_list = node.guests_owned.or_none if node else None
-    return None if guest_list is None else {guest.vmid: guest.node for guest in guest_list.guests}
 
 
 def quorum_is_not_forced(facts: ClusterFacts) -> Verdict:
@@ -134,3 +129,8 @@ def local_files_match(facts: ClusterFacts, *, digests: Collection[str], loaded: 
         if loaded and running_config_version(node) != version:
             return unmet(f"corosync on {node.name} is not running config version {version}")
     return MET
+
+
+def _owners(facts: ClusterFacts, node: str) -> dict[int, str] | None:
+    guests = guest_list_of(facts, node)
+    return owners_in(guests.value) if guests.is_read else None

@@ -11,6 +11,7 @@ from pvefleet.cluster.ha_model import HaModel
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.ownership import Place
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,5 +99,5 @@ def with_resources(ha: HaModel, updates: Iterable[ResourceUpdate]) -> HaModel:
 def with_owners(ha: HaModel, migrations: Iterable[tuple[int, str]]) -> HaModel:
     """Return the HA model after these guests have arrived on their nodes."""
     guests = dict(ha.guests.or_else({}))
-    guests.update((vmid, (node, guests[vmid][1])) for vmid, node in migrations if vmid in guests)
+    guests.update((vmid, Place(node, guests[vmid].type)) for vmid, node in migrations if vmid in guests)
     return replace(ha, guests=ha.guests.with_value(guests))

@@ -22,6 +22,8 @@ from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.names import node_names
+from pvefleet.model.ownership import guest_list_of, reported_owner
 from pvefleet.node_runtime.allow_list.guests import check_guest_line
 from pvefleet.node_runtime.allow_list.lines import WITHHELD, placeholder, without_digits
 
@@ -152,7 +154,7 @@ def state_of(facts: ClusterFacts, step: Step, target: Target, *, content: bool =
     """Return the present state of a target of *step*, or None if it could not be read."""
     nodes = _nodes_for(facts, step)
     if target.job:
-        return _job_state(nodes, target)
+        return _job_state(facts, nodes, target)
     guest = _find_guest(facts, nodes, target.vmid)
     if guest is None or guest.conf is None:
         return ObjectState({}) if guest is _ABSENT else None
@@ -181,8 +183,7 @@ def lock_of(facts: ClusterFacts, step: Step, vmid: int) -> str:
 
 def owner_of(facts: ClusterFacts, vmid: int) -> NodeFacts | None:
     """Return the guest's node if it has responded."""
-    owner = next(filter(None, (_owner_in(node, vmid) for node in _by_quorum(facts))), "")
-    return next((node for node in facts.responding_nodes if node.pve_name == owner), None)
+    return facts.responding_node(reported_owner(facts, vmid))
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,12 +233,8 @@ def _find_guest(facts: ClusterFacts, nodes: Collection[NodeFacts], vmid: int) ->
     if first is None or first.name not in by_node:
         return None
     # GUEST_MARKS has no guests of unresponsive nodes, on which a step cannot act anyway.
-    return None if GUEST_CONFIGS in first.sections and _owner_in(first, vmid) else _ABSENT
-
-
-def _owner_in(node: NodeFacts, vmid: int) -> str:
-    listed = node.guests_owned.value.guests if node.guests_owned.or_none else ()
-    return next((guest.node for guest in listed if guest.vmid == vmid), "")
+    is_listed = vmid in guest_list_of(facts, first.name).or_else({})
+    return None if GUEST_CONFIGS in first.sections and is_listed else _ABSENT
 
 
 def _guest_content(conf: GuestConf) -> Iterator[tuple[str, str]]:
@@ -247,14 +244,16 @@ def _guest_content(conf: GuestConf) -> Iterator[tuple[str, str]]:
     yield from ((f"snapshot {snapshot.name}", str(snapshot.snaptime or 0)) for snapshot in conf.snapshots)
 
 
-def _job_state(nodes: Iterable[NodeFacts], target: Target) -> ObjectState | None:
+def _job_state(facts: ClusterFacts, nodes: Iterable[NodeFacts], target: Target) -> ObjectState | None:
     """Identify a job by the node that it writes to. The scheduler reverses a job whose guest has moved there."""
     for node in nodes:
         if file := node[REPLICATION].jobs.or_none:
             job = next((job for job in file.jobs if job.id == target.job), None)
             if job is None:
                 return ObjectState({})
-            writes_to = job.source if job.source and job.target == _owner_in(node, job.guest) else job.target
+            place = guest_list_of(facts, node.name).or_else({}).get(job.guest)
+            is_reversed = place is not None and place.owner == node_names(facts).in_inventory(job.target)
+            writes_to = job.source if job.source and is_reversed else job.target
             settings = {"schedule": job.schedule, "rate": job.rate, "comment": job.comment and placeholder(job.comment)}
             return ObjectState({"target": writes_to}, {name: _digest(str(value)) for name, value in settings.items()})
     return None

@@ -33,6 +33,7 @@ from pvefleet.facts.agent import black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.held_run import RESCUED_BY
+from pvefleet.model.ownership import assigned_by_any
 
 _STOPPED = frozenset({RunState.STOPPED, RunState.STUCK, RunState.PAUSED})
 """The states that a run's last process has journaled before it exited."""
@@ -219,11 +220,8 @@ def _has_no_process(run: KnownRun, context: RunContext, *, owner: str, down: Col
 
 def _guests_on(nodes: Collection[str], facts: ClusterFacts) -> set[int]:
     """Return the guests that *nodes* own."""
-    names = {node.pve_name for node in facts.nodes if node.name in nodes}
-    listings = (
-        node.guests_owned.or_none for node in facts.responding_nodes if node.is_known_quorate and node.guests_owned
-    )
-    return {guest.vmid for listing in listings if listing for guest in listing.guests if guest.node in names}
+    quorate = [node for node in facts.responding_nodes if node.is_known_quorate]
+    return {vmid for node in nodes for vmid in assigned_by_any(facts, quorate, node)}
 
 
 def _mentions_any(header: Header, guests: Collection[int]) -> bool:

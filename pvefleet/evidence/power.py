@@ -24,6 +24,7 @@ from pvefleet.findings.evidence import (
     RUN_IN_PROGRESS_ON_NODE,
 )
 from pvefleet.model.membership import membership
+from pvefleet.model.ownership import reported_on
 
 
 class PowerOutcome(StrEnum):
@@ -131,11 +132,7 @@ def quorate_viewers(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
 
 def guests_of(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
     """Return the guests that the cluster's guest list assigns to *entry*."""
-    for node in facts.responding_nodes:
-        owned = node.guests_owned.or_none
-        if owned is not None:
-            return tuple(f"{guest.vmid} ({guest.type})" for guest in owned.guests if guest.node == entry.pve_name)
-    return ()
+    return tuple(f"{vmid} ({kind})" for vmid, kind in reported_on(facts, entry.name).items())
 
 
 def quorum_loss_reason(facts: ClusterFacts, entry: NodeEntry) -> str:

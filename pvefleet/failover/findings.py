@@ -40,8 +40,9 @@ from pvefleet.findings.failover import (
 from pvefleet.findings.guests import RUNS_WITHOUT_CONF
 from pvefleet.guests.placement.fit import doubt_findings
 from pvefleet.guests.placement.host_tuning import host_tuning_findings
-from pvefleet.guests.steps.gates import guest_owners
 from pvefleet.model.membership import Membership, membership, quorate_nodes, unresponsive_members
+from pvefleet.model.names import node_names
+from pvefleet.model.ownership import unanimous_owners
 
 _SAME_TIME_SECONDS = 60
 """Replicas whose times differ by at most this many seconds count as being from the same point in time."""
@@ -111,7 +112,7 @@ def failover_findings(facts: ClusterFacts, options: FailoverOptions) -> Iterator
         else:
             yield NO_QUORUM.finding(subject, "the remaining nodes are not quorate", votes=max(1, status.total_votes))
         return
-    if len(members.partitions) > 1 or not guest_owners(facts).is_read:
+    if len(members.partitions) > 1 or not unanimous_owners(facts).is_read:
         yield NODES_DISAGREE.finding(
             facts.cluster or "cluster", "the reachable nodes disagree on the cluster membership or on guest ownership"
         )
@@ -135,7 +136,7 @@ def failover_findings(facts: ClusterFacts, options: FailoverOptions) -> Iterator
 
 def is_futile(facts: ClusterFacts, options: FailoverOptions) -> bool:
     """Check that the node has guests, but that none could be moved even if it were confirmed down."""
-    if not quorate_nodes(facts) or not guest_owners(facts).is_read:
+    if not quorate_nodes(facts) or not unanimous_owners(facts).is_read:
         return False
     decision = decide_failover(facts, options)
     return bool(decision.staying) and not (decision.going or any(guest.risks for guest in decision.staying))
@@ -178,7 +179,7 @@ def _replica_age_findings(decision: Decision, lost: str) -> Iterator[Finding]:
 
 def _mentions(facts: ClusterFacts, lost: str) -> Iterator[Finding]:
     """Yield the references to the node that do not move with a guest: backup jobs, storages and HA rules."""
-    pve_name = next((node.pve_name for node in facts.nodes if node.name == lost), lost)
+    pve_name = node_names(facts).in_cluster(lost)
     found = find_node_references(facts, pve_name, [node.name for node in quorate_nodes(facts)])
     lines = [
         f"/etc/pve/{line.file}, {line.section or 'top level'}: {line.text}"

@@ -39,6 +39,7 @@ from pvefleet.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.guests.steps.pending_imports import imports_into
 from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.model.guest_inventory import guests_by_vmid
+from pvefleet.model.names import node_names
 from pvefleet.replication.steps import STEP_TIMEOUT
 
 _SECONDS = 30.0
@@ -114,7 +115,7 @@ def plan_replica_recovery(
             return f"{name} has a newer replica; use --to {name}"
     if copy.modified_datasets and copy.newer_datasets:
         file = f"{CONFIG_DIRECTORIES[wanted.type]}/{wanted.vmid}.conf"
-        names = {node.name: node.pve_name for node in facts.nodes}
+        names = node_names(facts).cluster_names
         datasets = " ".join(disk.dataset for disk in wanted.disks)
         return (
             f"the disks on {target.name} have data that is newer than their last common snapshot; if the guest last "

@@ -21,9 +21,10 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.replicas.state import replication_time_of
-from pvefleet.guests.steps import gates, pending_imports
+from pvefleet.guests.steps import pending_imports
 from pvefleet.guests.steps.import_commands import end_imports_command
 from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.ownership import unanimous_owners
 
 _TIMEOUT = 30.0
 
@@ -80,7 +81,7 @@ def stale_imports_ended(
     if processes is None:
         return unmet(pending_imports.describe_unread(node)) if arriving else MET
     disks = {disk for guest in arriving for disk in guest.disks}
-    owners = gates.guest_owners(facts).or_else({})
+    owners = unanimous_owners(facts).or_else({})
     senders = {member.name for member in quorate_nodes(facts)} - {node, source}
 
     def is_stale(process: PendingImport) -> bool:

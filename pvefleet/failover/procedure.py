@@ -72,6 +72,7 @@ from pvefleet.ha import release_guests
 from pvefleet.ha.release_guests import ResourceInError
 from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.names import node_names
 
 _NOT_RECORDED = "not recorded for the failback: the record of owed starts could not be read"
 
@@ -221,7 +222,7 @@ class Failover(Procedure[Premise]):
         jobs = failover_jobs.jobs_to_disable(facts, going)
         return Premise(
             through=prefer_writable(facts, [member.name for member in members])[0],
-            pve_names={node.name: node.pve_name for node in facts.nodes},
+            pve_names=node_names(facts).cluster_names,
             since=since,
             going=going,
             staying=tuple(guest.vmid for guest in decision.staying),

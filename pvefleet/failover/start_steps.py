@@ -19,9 +19,10 @@ from pvefleet.failover.decision import Relocated
 from pvefleet.failover.from_replica import promise_of
 from pvefleet.failover.takeover_steps import EVIDENCE_READS, PROPAGATION_SECONDS, Takeover, format_guests
 from pvefleet.guests.startup import Position, Wave, start_waves
-from pvefleet.guests.steps import gates, guest_state, start_stop
+from pvefleet.guests.steps import guest_state, start_stop
 from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.guests.steps.leftovers import guest_repairs
+from pvefleet.model.ownership import unanimous_owners
 from pvefleet.replication.steps import STEP_TIMEOUT
 
 _START_SECONDS = 360.0
@@ -88,7 +89,7 @@ def start_steps(guests: Sequence[Relocated], handover: Takeover) -> tuple[Step, 
 
 def _failed_start_repairs(facts: ClusterFacts, *, guests: Sequence[Relocated], key: str) -> Iterator[NextStep]:
     """Yield a start for each moved guest that did not come up. A resume repeats only starts that were cancelled."""
-    owners = gates.guest_owners(facts).or_else({})
+    owners = unanimous_owners(facts).or_else({})
     tasks = [task_on(facts, node=guest.target, task=takeover_checks.task_name("start", guest, key)) for guest in guests]
     if any(task and (task.running or task.exit == REFUSED) for task in tasks):
         return

@@ -22,11 +22,11 @@ from pvefleet.guests.steps.gates import (
     OWNERS_DISAGREE,
     TargetedGuest,
     format_vmids,
-    guest_owners,
     is_running_on_target,
     is_unlocked_on_target,
 )
 from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.ownership import unanimous_owners
 
 
 def owned_by_source_or_target(facts: ClusterFacts, *, lost: str, guests: Iterable[TargetedGuest]) -> Verdict:
@@ -34,7 +34,7 @@ def owned_by_source_or_target(facts: ClusterFacts, *, lost: str, guests: Iterabl
 
     Several nodes may have to run the moves, so an interrupted step continues with the remaining guests.
     """
-    known = guest_owners(facts).or_none
+    known = unanimous_owners(facts).or_none
     if known is None:
         return OWNERS_DISAGREE
     elsewhere = [guest.vmid for guest in guests if known.get(guest.vmid) not in (lost, guest.target)]
@@ -44,7 +44,7 @@ def owned_by_source_or_target(facts: ClusterFacts, *, lost: str, guests: Iterabl
 def is_down_or_rejoined(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that *node* is confirmed down, or has rejoined and agrees on the owners. Otherwise it may run guests."""
     if any(member.name == node for member in quorate_nodes(facts)):
-        return MET if guest_owners(facts).is_read else OWNERS_DISAGREE
+        return MET if unanimous_owners(facts).is_read else OWNERS_DISAGREE
     return are_confirmed_down(facts, names=(node,))
 
 
@@ -54,7 +54,7 @@ def never_ran_on_target(facts: ClusterFacts, *, guests: Sequence[Relocated], los
     ZFS counts written bytes from the newest snapshot, so a later snapshot would hide writes and also fails the check.
     Guests that the node *lost* still owns were never moved and are skipped.
     """
-    known = guest_owners(facts).or_none
+    known = unanimous_owners(facts).or_none
     if known is None:
         return OWNERS_DISAGREE
     pools = {name: pool_of(facts, name) for name in {guest.target for guest in guests}}
@@ -81,7 +81,7 @@ def _is_newest(pool: Pool, dataset: str, snapshot: str) -> bool:
 
 def moved_or_failed(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest has left the failed node, or that its move is known to have failed."""
-    known = guest_owners(facts).or_none
+    known = unanimous_owners(facts).or_none
     if known is None:
         return OWNERS_DISAGREE
     left = [guest.vmid for guest in guests if known.get(guest.vmid) == lost and not _move_failure(facts, guest, key)]
@@ -134,7 +134,7 @@ def starts_have_ended(facts: ClusterFacts, *, guests: Sequence[TargetedGuest], k
 
 def all_failed_over(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest is on its target and is running if it should be. Report why for guests that failed."""
-    known = guest_owners(facts).or_none
+    known = unanimous_owners(facts).or_none
     if known is None:
         return OWNERS_DISAGREE
     waiting, failed, ended = [], [], False
@@ -187,7 +187,7 @@ def rollback_record(guest: Relocated, key: str) -> str:
 
 def disks_rolled_back(facts: ClusterFacts, *, node: str, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest's disks are rolled back, or that the guest has moved or its rollback has failed."""
-    known, pool = guest_owners(facts).or_none, pool_of(facts, node)
+    known, pool = unanimous_owners(facts).or_none, pool_of(facts, node)
     for guest in guests:
         if (known is not None and known.get(guest.vmid) != lost) or _failure(facts, task_name("back", guest, key)):
             continue
@@ -210,7 +210,7 @@ def replicas_match_plan(
     After the plan was made, an import may have completed a snapshot, or its error handler may have removed one. A guest
     that has moved may have snapshots of its own, which are those from after the Unix time *since*.
     """
-    known = guest_owners(facts).or_none
+    known = unanimous_owners(facts).or_none
     if known is None:
         return OWNERS_DISAGREE
     pools = {name: pool_of(facts, name) for name in {guest.target for guest in guests}}
@@ -241,7 +241,7 @@ def replicas_match_plan(
 
 def unlocked_or_failed(facts: ClusterFacts, *, guest: Relocated, lost: str, key: str) -> Verdict:
     """Check that the guest is unlocked on its target, or that it was not moved or the unlock has failed."""
-    if guest_owners(facts).or_else({}).get(guest.vmid) == lost or _failure(facts, task_name("unlock", guest, key)):
+    if unanimous_owners(facts).or_else({}).get(guest.vmid) == lost or _failure(facts, task_name("unlock", guest, key)):
         return MET
     return is_unlocked_on_target(facts, guest=guest)
 

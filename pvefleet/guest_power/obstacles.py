@@ -45,6 +45,7 @@ from pvefleet.model.guest import Guest, GuestState
 from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.model.membership import membership
 from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.ownership import why_owners_are_unconfirmed
 from pvefleet.model.running import has_process
 
 _HIBERNATED = "suspended"
@@ -330,7 +331,7 @@ class _Judge:
         return Obstacle(GUEST_NEEDS_QUORUM, subject, cause, fix)
 
     def _unconfirmed_owner(self, planned: PowerGuest) -> Obstacle | None:
-        why = gates.why_owners_are_unconfirmed(self._facts)
+        why = why_owners_are_unconfirmed(self._facts)
         if not why or planned.node in hosts_outside_cluster(self._facts):
             return None
         fix = (

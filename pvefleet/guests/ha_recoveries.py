@@ -15,6 +15,7 @@ from pvefleet.cluster.replicas.volumes import local_disks
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA_RECOVERIES, HaFailover
 from pvefleet.guests import owed
+from pvefleet.model.names import node_names
 
 READS = frozenset({HA_RECOVERIES})
 
@@ -24,7 +25,7 @@ def recovered_guests(facts: ClusterFacts) -> Iterator[tuple[int, str]]:
     if not (recoveries := _last_recoveries(facts)):
         return
     ha, view = build_ha_model(facts), replication_view(facts)
-    names = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts).inventory_names
     moving = {move.vmid for move in moves_when_armed(ha)}
     for sid, recovery in recoveries.items():
         resource, home, owner = (

@@ -29,6 +29,7 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guest import GuestState
 from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.names import node_names
 
 READS = frozenset({HELD_GUESTS, OWED_STARTS, GUESTS, GUEST_CONFIGS, TASK_HISTORY})
 """Without the last two, a reused VMID or a guest that has run in the meantime is not recognized."""
@@ -99,7 +100,7 @@ def owed_failbacks(facts: ClusterFacts) -> Mapping[int, str]:
     moved = [entry for entry in _record(facts, OWED_STARTS).or_else({}).values() if entry.home != entry.target]
     if not moved:
         return {}
-    names = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts).inventory_names
     guests, migrated = guests_by_vmid(with_advice_facts(facts)), _last_migrations(facts)
     found = {}
     for entry in moved:

@@ -20,6 +20,7 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guest import Guest, GuestState
 from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.names import node_names
 from pvefleet.storage.providers import HostIndex, Provider, is_replicated_by_nodes, storage_providers
 
 READS = frozenset[Section]({GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, TRANSFER_NETWORKS, NEIGHBORS})
@@ -102,14 +103,14 @@ def _is_in_service(guest: Guest) -> bool:
 def _node_hosts(facts: ClusterFacts) -> dict[str, set[str]]:
     """Return the names and addresses of each node."""
     hosts = {peer.name: {peer.name, *(address for _, address in peer.addresses)} for peer in membership(facts).peers}
-    aliases = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     for node in facts.nodes:
         networks = node[TRANSFER_NETWORKS].or_none
         hosts.setdefault(node.name, set()).update((node.pve_name, *(networks.addresses if networks else ())))
     members = next((node.members.value for node in facts.responding_nodes if node.members.or_none), None)
     for member in members.nodes if members else ():
         if member.ip:
-            hosts.setdefault(aliases.get(member.name, member.name), set()).add(member.ip)
+            hosts.setdefault(names.in_inventory(member.name), set()).add(member.ip)
     return hosts
 
 

@@ -35,6 +35,7 @@ from pvefleet.ha.rule_request import sid_of
 from pvefleet.model.guest import Guest, GuestState
 from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.model.membership import Membership
+from pvefleet.model.names import node_names
 from pvefleet.storage.types import is_shared
 
 _STARTED_STATES = frozenset({None, "enabled", "started"})
@@ -248,17 +249,16 @@ def _active_storages(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
 
 def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each storage that is not enabled or not active on a node where HA may start its guests."""
-    aliases = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     configured, working = replication_view(facts).storages.or_else({}), _active_storages(facts)
     for name, users in _group_by_use(protected, lambda resource: resource.needs.storages):
         storage = configured.get(name)
         if storage is None or storage.disabled:
             continue
         needed_on = frozenset(node for resource in users for node in resource.other_nodes)
-        enabled_on = frozenset(aliases.get(node, node) for node in storage.nodes) or needed_on
+        enabled_on = frozenset(names.in_inventory(node) for node in storage.nodes) or needed_on
         if left_out := needed_on - enabled_on:
-            nodes = [*storage.nodes, *(node.pve_name for node in facts.nodes if node.name in left_out)]
-            nodes += sorted(left_out.difference(aliases.values()))
+            nodes = [*storage.nodes, *map(names.in_cluster, sorted(left_out))]
             fix = (
                 manual_step(
                     "exclude them with a strict node affinity rule", condition="If those nodes cannot reach the storage"
@@ -294,9 +294,9 @@ def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]
 
 def _mapping_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each resource mapping that has no device on a node where HA may start its guests."""
-    aliases = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     mappings = next((node[ROOM].mappings.value for node in facts.responding_nodes if node[ROOM].mappings.or_none), ())
-    mapped_nodes = {mapping.name: frozenset(aliases.get(node, node) for node in mapping.nodes) for mapping in mappings}
+    mapped_nodes = {mapping.name: frozenset(names.in_inventory(node) for node in mapping.nodes) for mapping in mappings}
     for name, users in _group_by_use(protected, lambda resource: [device.name for device in resource.needs.mapped]):
         available_on = mapped_nodes.get(name)
         if available_on and (

@@ -25,6 +25,7 @@ from pvefleet.ha.rule_findings import group_findings, ha_file_findings, ha_sourc
 from pvefleet.ha.status_findings import lrm_findings, manager_findings, resource_findings
 from pvefleet.ha.suspended_rules import suspended_rule_findings
 from pvefleet.model.membership import Membership, membership
+from pvefleet.model.names import node_names
 
 
 def ha_report(facts: ClusterFacts) -> HaReport:
@@ -140,7 +141,7 @@ def _underlying_findings(facts: ClusterFacts, members: Membership) -> list[Findi
 
 def _last_failover(facts: ClusterFacts, view: HaModel) -> tuple[FailoverRow | None, tuple[str, ...]]:
     """Return the last failover in any node's journal, and the nodes that were searched. The master can change."""
-    aliases = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     failovers_by_node = {
         node.name: failovers.value
         for node in facts.responding_nodes
@@ -157,5 +158,5 @@ def _last_failover(facts: ClusterFacts, view: HaModel) -> tuple[FailoverRow | No
         # Only the latest entries are read, so failed attempts can hide an earlier failover.
         return None, () if any(failovers_by_node.values()) else tuple(failovers_by_node)
     at = datetime.fromtimestamp(int(last.at), tz=UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    row = FailoverRow(at, last.sid, aliases.get(last.source, last.source), aliases.get(last.target, last.target))
+    row = FailoverRow(at, last.sid, names.in_inventory(last.source), names.in_inventory(last.target))
     return row, tuple(failovers_by_node)

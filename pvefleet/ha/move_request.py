@@ -37,6 +37,7 @@ from pvefleet.ha import crm_commands
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.rule_compliance import evaluate_rules
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.names import node_names
 
 MIGRATE, RELOCATE = "migrate", "relocate"
 _GATE_TIMEOUT = 300.0
@@ -147,13 +148,13 @@ class MoveRequest:
             state = view.node_states.get(self.node, "unknown")
             raise Refused(f"cannot move {sid} to {self.node}: the node's HA state is {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
-        names = {node.name: node.pve_name for node in facts.nodes}
-        along, home = _kept_together_with(facts, sid), names.get(service.node, service.node)
+        names = node_names(facts)
+        along, home = _kept_together_with(facts, sid), names.in_cluster(service.node)
         movers = filter(None, map(view.resources.value.get, (sid, *along)))
         stopped = {mover.sid for mover in movers if mover.state in ("stopped", "disabled")}
         state = "stopped" if sid in stopped else "started"
         stopped_along = tuple(other for other in along if other in stopped)
-        return Premise(sid, service.node, through, names[self.node], along, state, home, stopped_along)
+        return Premise(sid, service.node, through, names.in_cluster(self.node), along, state, home, stopped_along)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the step that moves the guest; nothing if the guest is already on the target node."""

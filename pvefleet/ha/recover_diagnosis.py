@@ -34,6 +34,7 @@ from pvefleet.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.ha.rule_settings import configured_groups, configured_rules, with_group, with_rules
 from pvefleet.ha.rule_steps import RuleChange
 from pvefleet.model.guest import Guest
+from pvefleet.model.names import node_names
 
 READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM, LOCAL_VOLUMES})
 
@@ -166,9 +167,9 @@ def _relaxations_of(facts: ClusterFacts, ha: HaModel, rule: Constraint) -> Itera
     yield RuleChange(rule.name, before, before.with_options({"strict": "", "restricted": ""}), unmanaged)
     if rule.positive:
         lowest = min((priority for _, priority in before.nodes), default=0)
-        names = {node.name: node.pve_name for node in facts.nodes}
+        names = node_names(facts)
         for node in sorted(ha.available_nodes.value.difference(rule.target_nodes(ha.nodes))):
-            nodes = tuple(sorted((*before.nodes, (names.get(node, node), lowest))))
+            nodes = tuple(sorted((*before.nodes, (names.in_cluster(node), lowest))))
             yield RuleChange(rule.name, before, replace(before, nodes=nodes), unmanaged)
 
 

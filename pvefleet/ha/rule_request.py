@@ -25,6 +25,7 @@ from pvefleet.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.ha.rule_settings import NEGATIVE, RuleSettings
 from pvefleet.model.guest import Guest
 from pvefleet.model.membership import membership
+from pvefleet.model.names import node_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,9 +202,9 @@ def requested_nodes(
 
 def _cluster_nodes(facts: ClusterFacts) -> dict[str, str]:
     """Map both names of each node, in hosts.toml and in the cluster, to its name in the cluster."""
-    names = {node.name: node.pve_name for node in facts.nodes}
-    peers = [peer.name for peer in membership(facts).peers] or list(names)
-    return {alias: names.get(peer, peer) for peer in peers for alias in (names.get(peer, peer), peer)}
+    names = node_names(facts)
+    peers = [peer.name for peer in membership(facts).peers] or list(names.cluster_names)
+    return {alias: names.in_cluster(peer) for peer in peers for alias in (names.in_cluster(peer), peer)}
 
 
 def resolve_node_names(facts: ClusterFacts, names: Sequence[str]) -> list[str]:

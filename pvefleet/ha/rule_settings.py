@@ -15,6 +15,7 @@ from pvefleet.core.comments import withhold
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.names import NodeNames, node_names
 
 POSITIVE, NEGATIVE = "positive", "negative"
 
@@ -88,19 +89,19 @@ def _nodes(nodes: tuple[tuple[str, int | None], ...]) -> tuple[tuple[str, int], 
 
 def with_rules(facts: ClusterFacts, view: HaModel, changes: Mapping[str, RuleSettings | None]) -> HaModel:
     """Return the HA model with these rules added or replaced. None removes the rule of that name."""
-    aliases = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     kept = tuple(rule for rule in view.rules.value if rule.id not in changes)
-    new = (_to_ha_rule(name, settings, aliases) for name, settings in changes.items() if settings)
+    new = (_to_ha_rule(name, settings, names) for name, settings in changes.items() if settings)
     return replace(view, rules=view.rules.with_value((*kept, *new)))
 
 
-def _to_ha_rule(name: str, settings: RuleSettings, aliases: Mapping[str, str]) -> HaRule:
+def _to_ha_rule(name: str, settings: RuleSettings, names: NodeNames) -> HaRule:
     options = dict(settings.options)
     return HaRule(
         id=name,
         type=settings.type,
         resources=settings.guests,
-        nodes=tuple((aliases.get(node, node), priority) for node, priority in settings.nodes),
+        nodes=tuple((names.in_inventory(node), priority) for node, priority in settings.nodes),
         strict="strict" in options,
         affinity=options.get("affinity"),
         disabled="disable" in options,
@@ -115,13 +116,13 @@ def with_group(
 
     *guests* maps resource IDs to their new group. An empty name removes the resource from its group.
     """
-    aliases = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     others = {key: group for key, group in view.groups.value.items() if key != name}
     if settings:
         options = dict(settings.options)
         others[name] = HaGroup(
             name=name,
-            nodes=tuple((aliases.get(node, node), priority) for node, priority in settings.nodes),
+            nodes=tuple((names.in_inventory(node), priority) for node, priority in settings.nodes),
             restricted="restricted" in options,
             nofailback="nofailback" in options,
             comment=options.get("comment", ""),

@@ -19,6 +19,7 @@ from pvefleet.core.comments import EXISTING, SUSPENSION_MARKER
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import RULE_SUSPENDED
+from pvefleet.model.names import node_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,10 +112,10 @@ def with_suspended(view: HaModel, rules: Collection[SuspendedRule], *, suspended
 
 def suspended_rule_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
     """Yield a finding for each rule or group that a drain has suspended and that has not been restored."""
-    aliases = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     for rule, pve_name in marked_rules(view):
         if is_suspended(view, rule):
-            node = aliases.get(pve_name, pve_name)
+            node = names.in_inventory(pve_name)
             task = "ha.set-group" if rule.is_group else "ha.set-rule"
             option = "--strict" if rule.is_group or rule.was_group else "--on"
             restore = pvefleet_step("Restore the rule", f"pvefleet {task} {{subject}} {option}")

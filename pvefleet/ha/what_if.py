@@ -33,6 +33,7 @@ from pvefleet.ha.what_if_report import GuestForecast, NodeForecast, WhatIfReport
 from pvefleet.model.guest import Guest, GuestState
 from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
 from pvefleet.model.membership import membership
+from pvefleet.model.names import node_names
 
 _ASSUMPTIONS = "assumes that nothing else fails, every guest starts, and no HA commands are issued"
 _SCHEDULER_NOTES = {
@@ -69,9 +70,8 @@ def simulate_scenario(
     if facts.responding_nodes and (not current.resources.is_read or not current.available_nodes.is_read):
         require_read(facts, "ha.files", "quorum", "members")
         raise Refused("the HA resources or the HA node states could not be read")
-    aliases = {node.pve_name: node.name for node in facts.nodes}
     lost, drained = (
-        frozenset(aliases.get(node, node) for node in resolve_node_names(facts, names))
+        frozenset(map(node_names(facts).in_inventory, resolve_node_names(facts, names)))
         for names in (scenario.lost, scenario.drained)
     )
     findings = [*unreachable_node_findings(facts, members)]

@@ -23,7 +23,7 @@ from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.provider_findings import planned_storage_impact
 from pvefleet.guests.startup import shutdown_timeout
 from pvefleet.guests.steps.downtime import CopyEstimate, impact_line, migration_impact
-from pvefleet.guests.steps.gates import format_vmids, guest_owners, has_quorum
+from pvefleet.guests.steps.gates import format_vmids, has_quorum
 from pvefleet.guests.steps.pending_imports import stale_import_findings
 from pvefleet.guests.steps.state_deviations import GuestPromise
 from pvefleet.ha import resource_steps
@@ -39,6 +39,8 @@ from pvefleet.migration.guest_remedies import remedies
 from pvefleet.model.guest import Guest
 from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.model.membership import membership
+from pvefleet.model.names import node_names
+from pvefleet.model.ownership import unanimous_owners
 
 READS, PLAN_READS = destination.READS, destination.PLAN_READS
 _MAX_NAMED = 5
@@ -99,7 +101,7 @@ def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Drain
         stops=tuple(guest for guest, _ in verdicts.stops),
         media=verdicts.media,
         migrations=verdicts.migrations,
-        pve_names={node_facts.name: node_facts.pve_name for node_facts in facts.nodes},
+        pve_names=node_names(facts).cluster_names,
         within=STALL_SECONDS,
         by_ha=tuple(migration.vmid for migration in verdicts.by_ha),
         without_failback=tuple(_without_failback(facts, verdicts)),
@@ -244,7 +246,7 @@ def findings_in_turn(
         pairs.update((node, move.target) for move in moves)
     yield from transfer_findings(facts, pairs)
     # HA chooses the targets of its guests, so every node counts.
-    leaving = [vmid for vmid, owner in guest_owners(facts).or_else({}).items() if owner in nodes]
+    leaving = [vmid for vmid, owner in unanimous_owners(facts).or_else({}).items() if owner in nodes]
     yield from stale_import_findings(facts, ((node.name, vmid) for node in facts.responding_nodes for vmid in leaving))
     yield from blocked_guests_findings(facts, partial(_verdicts_by_node, facts, nodes, idle), options, command)
 

@@ -30,6 +30,7 @@ from pvefleet.ha.resource_steps import IGNORED, STARTED, STOPPED, ResourceChange
 from pvefleet.maintenance.checks import passes_or_guest_left
 from pvefleet.maintenance.drain_plan import DrainPlan
 from pvefleet.maintenance.guest_verdicts import StoppedGuest
+from pvefleet.model.ownership import unanimous_owners
 
 _HA_GATE_TIMEOUT = 120.0
 # Runs on the node even if pvefleet is killed. HA adopts a running guest, and restarts one that goes off later.
@@ -133,7 +134,7 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> ActionStep:
 
 def _runs_only_on_its_owner(facts: ClusterFacts, *, guest: StoppedGuest) -> Verdict:
     """Check that no other node runs an HA guest. HA starts it on its owner, which may have changed since the drain."""
-    owners = gates.guest_owners(facts).or_none
+    owners = unanimous_owners(facts).or_none
     if owners is None:
         return gates.OWNERS_DISAGREE
     if guest.vmid not in owners:

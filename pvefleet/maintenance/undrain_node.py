@@ -48,6 +48,8 @@ from pvefleet.migration.migrate_and_failback import Migrate, migration_row
 from pvefleet.migration.plan import MigrationPlan, migration_plan
 from pvefleet.model.guest import Guest
 from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.names import node_names
+from pvefleet.model.ownership import unanimous_owners
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +131,7 @@ class Undrain(Procedure[UndrainPlan]):
         yield from transfer_findings(facts, ((source, self.node) for source in sources))
         yield from doubt_findings(outlook.plan.doubts)
         vmids = [guest.vmid for guest in outlook.plan.migrations] + [guest.vmid for guest in outlook.by_ha]
-        vmids += (vmid for vmid, owner in gates.guest_owners(facts).or_else({}).items() if owner == self.node)
+        vmids += (vmid for vmid, owner in unanimous_owners(facts).or_else({}).items() if owner == self.node)
         yield from pending_imports.stale_import_findings(facts, ((self.node, vmid) for vmid in vmids))
 
     def plan_details(self, premise: UndrainPlan | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
@@ -166,7 +168,7 @@ class Undrain(Procedure[UndrainPlan]):
         stopped = (guest for guest in self.stopped if not site_held_for(facts, guest.vmid))
         starts = tuple(guest for guest in stopped if guest.vmid in owned or (guest.ha and guest.vmid in ignored))
         ordered = ",".join(str(migration.vmid) for migration in going if migration.ha)
-        pve_names = {node.name: node.pve_name for node in facts.nodes}
+        pve_names = node_names(facts).cluster_names
         return UndrainPlan(
             node=self.node,
             through=resource_steps.ha_manager_node(facts, view),

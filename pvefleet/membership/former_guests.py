@@ -25,6 +25,7 @@ from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas.lost_disks import datasets_of_guest, guests_without_disks
 from pvefleet.guests.storages import volumes_of
 from pvefleet.membership.join_premise import InheritedGuests
+from pvefleet.model.ownership import assigned_by_any
 from pvefleet.model.standing import cluster_conf
 from pvefleet.storage.types import is_sharing_unknown
 
@@ -63,9 +64,7 @@ class FormerGuest:
 
 def former_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFacts]) -> list[FormerGuest]:
     """Return the guests that any of the *members* assigns to *node*."""
-    lists = (member.guests_owned.or_none for member in members)
-    vmids = {guest.vmid for owned in lists if owned for guest in owned.guests if guest.node == node.pve_name}
-    return [_check_disks(facts, node.name, vmid) for vmid in sorted(vmids)]
+    return [_check_disks(facts, node.name, vmid) for vmid in sorted(assigned_by_any(facts, members, node.name))]
 
 
 def _check_disks(facts: ClusterFacts, node: str, vmid: int) -> FormerGuest:

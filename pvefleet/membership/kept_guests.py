@@ -17,6 +17,7 @@ from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.model.membership import quorate_nodes
 from pvefleet.model.outside_guests import guest_identifiers
 from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.ownership import guest_list_of, guests_on
 
 READS: Reads = INSTANCE_READS | standby.READS
 
@@ -53,10 +54,8 @@ def unsafe_onboot_guests(facts: ClusterFacts, name: str) -> tuple[int, ...]:
     A guest keeps the setting only if the cluster still assigns the guest to the node, and has no other instance. A
     guest that the cluster has deleted may have been restored under another VMID and with other MAC addresses.
     """
-    node = facts.node(name)
-    owned = node.guests_owned.value.guests if node.guests_owned.or_none else ()
     without_onboot = {file.vmid for file in _own_files(facts, name) if file.conf and not _has_onboot(file)}
-    vmids = {guest.vmid for guest in owned if guest.node == node.pve_name} - without_onboot
+    vmids = guests_on(guest_list_of(facts, name).or_else({}), name).keys() - without_onboot
     return tuple(sorted(vmids - _exclusive_guests(facts, name)))
 
 

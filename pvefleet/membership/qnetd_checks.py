@@ -29,6 +29,7 @@ from pvefleet.findings.qdevice import (
 )
 from pvefleet.membership.removal import is_qdevice_removed
 from pvefleet.model.membership import newest_corosync_conf
+from pvefleet.model.names import node_names
 from pvefleet.model.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
 
 _NO_FACTS = QnetdFacts("", ())
@@ -241,8 +242,8 @@ def _foreign_clients(facts: ClusterFacts) -> tuple[str, ...]:
     if qnetd_facts.server is None or record is None:
         return ()
     running = {side.node for side in qnetd_facts.sides if side.runs}
-    aliases = {node.pve_name: node.name for node in facts.nodes}
-    own_ids = {node.nodeid for node in record.conf.nodes if aliases.get(node.name or "") in running}
+    names = node_names(facts)
+    own_ids = {node.nodeid for node in record.conf.nodes if names.in_inventory(node.name or "") in running}
     clients = [
         client for cluster in qnetd_facts.server.clusters if cluster.name == facts.cluster for client in cluster.clients
     ]

@@ -14,6 +14,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.model.membership import in_no_cluster, is_in_nodelist, membership, newest_corosync_conf
+from pvefleet.model.names import node_names
+from pvefleet.model.ownership import guests_on, reported_guests, reported_on
 from pvefleet.model.standing import Standing, node_standing
 
 
@@ -22,16 +24,9 @@ def restrict_to_nodes(facts: ClusterFacts, names: Collection[str]) -> ClusterFac
     return replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
 
 
-def guests_owned_by(facts: ClusterFacts, pve_name: str) -> tuple[tuple[int, str], ...]:
-    """Return the VMID and type of each guest whose configuration is in the node's directory."""
-    quorate_first = sorted(facts.responding_nodes, key=lambda node: (not is_node_quorate(node), in_no_cluster(node)))
-    owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.or_none), None)
-    return tuple((guest.vmid, guest.type) for guest in owned.guests if guest.node == pve_name) if owned else ()
-
-
 def cluster_address(facts: ClusterFacts, name: str) -> str:
     """Return the address at which other nodes reach a node: from pmxcfs, or else its first link. Empty if unknown."""
-    pve_name = next((node.pve_name for node in facts.nodes if node.name == name), name)
+    pve_name = node_names(facts).in_cluster(name)
     for node in facts.responding_nodes:
         known = node.members.value.nodes if node.members.or_none else ()
         found = next((member.ip for member in known if member.name == pve_name and member.ip), None)
@@ -86,9 +81,9 @@ def votes_after_each_removal(facts: ClusterFacts, leaving: Sequence[str], *, wit
 
 def has_no_guests(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
     """Check that the node owns no guest configuration and runs no guest."""
-    owned = guests_owned_by(facts, pve_name)
+    owned = guests_on(reported_guests(facts).value, node_names(facts).in_inventory(pve_name))
     if owned:
-        return unmet(f"{node} still owns guests: {', '.join(str(vmid) for vmid, _ in owned)}")
+        return unmet(f"{node} still owns guests: {', '.join(map(str, owned))}")
     node_facts = facts.find_node(node)
     running = node_facts[GUESTS].processes.or_none if node_facts else None
     vmids = sorted(running.with_process) if running else []
@@ -176,7 +171,7 @@ def is_node_cleaned_up(facts: ClusterFacts, *, pve_name: str, staying: Collectio
     ]
     if not searches:
         return unmet(f"could not search /etc/pve for references to {pve_name} on any remaining node")
-    if pve_name in searches[0].directories and not guests_owned_by(facts, pve_name):
+    if pve_name in searches[0].directories and not reported_on(facts, node_names(facts).in_inventory(pve_name)):
         return unmet(f"/etc/pve/nodes/{pve_name} still exists")
     key_files = [line.file for line in find_node_references(facts, pve_name, staying) if is_ssh_key_of(line, pve_name)]
     return unmet(f"/etc/pve/{key_files[0]} still has an entry for {pve_name}") if key_files else MET

@@ -63,6 +63,8 @@ from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_n
 from pvefleet.migration.migrate_and_failback import migration_row
 from pvefleet.model.guest_inventory import guests_by_vmid
 from pvefleet.model.membership import newest_corosync_conf
+from pvefleet.model.names import node_names
+from pvefleet.model.ownership import reported_on
 from pvefleet.node_runtime.scripts import shell_script
 
 _SHUTDOWN_TIMEOUT = 300.0
@@ -160,9 +162,7 @@ class RemoveNode(Procedure[RemovePremise]):
         nodes = f"{action} from the cluster: {listed(self.nodes)}"
         if premise.emptied:
             return (nodes, *drain_impact((premise.emptied,), until="started manually"))
-        stranded = sorted(
-            vmid for leaving in premise.leaving for vmid, _ in removal.guests_owned_by(facts, leaving.pve_name)
-        )
+        stranded = sorted(vmid for leaving in premise.leaving for vmid in reported_on(facts, leaving.node))
         return (nodes, f"guests that stay down until they are recovered: {listed(stranded)}") if stranded else (nodes,)
 
     def plan_details(self, premise: RemovePremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
@@ -187,7 +187,7 @@ class RemoveNode(Procedure[RemovePremise]):
         through = votes.corosync_restart_order(facts, staying)[0]
         runs = removal.needs_shutdown(facts, self.nodes, dead=self.dead)
         lowered_votes = removal.expected_votes_for_removal(facts, self.nodes, with_qdevice=not runs)
-        pve_names = {node.name: node.pve_name for node in facts.nodes}
+        pve_names = node_names(facts).cluster_names
         vote_totals = removal.votes_after_each_removal(facts, self.nodes, with_qdevice=not runs)
         verdicts = guest_verdicts(facts, self.nodes[0], ALL_GUESTS) if self._needs_drain(facts) else None
         manager = build_ha_model(facts).manager

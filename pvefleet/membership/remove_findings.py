@@ -43,6 +43,7 @@ from pvefleet.guests.replicas import last_copy
 from pvefleet.membership import removal
 from pvefleet.membership.remove_drain import incoming_jobs
 from pvefleet.model.membership import is_in_nodelist
+from pvefleet.model.ownership import reported_on
 from pvefleet.model.standing import Standing, node_standing
 
 _DRAIN = (
@@ -100,13 +101,13 @@ def _dead_node_findings(facts: ClusterFacts, node: NodeFacts, *, provable: bool)
             if blocker
             else finding
         )
-    guests = removal.guests_owned_by(facts, node.pve_name)
+    guests = reported_on(facts, node.name)
     if guests:
-        numbers = ", ".join(str(vmid) for vmid, _ in guests)
+        numbers = ", ".join(map(str, guests))
         message = f"removing {node.name} would leave {count(len(guests), 'guest')} without a node: {numbers}"
         # A failover is possible only while the node is in the nodelist.
         fix = () if is_in_nodelist(facts, node.name) else GUESTS_OF_FORMER_NODE.fix
-        evidence, vmids = tuple(_recovery_lines(facts, guests)), ",".join(str(vmid) for vmid, _ in guests)
+        evidence, vmids = tuple(_recovery_lines(facts, tuple(guests.items()))), ",".join(map(str, guests))
         yield GUESTS_REMAIN_ON_REMOVED_NODE.finding(node.name, message, evidence, fix=fix, guests=vmids)
 
 
@@ -130,7 +131,7 @@ def _running_node_findings(facts: ClusterFacts, node: NodeFacts, *, provable: bo
         fix: Fix = ()
         if node.responded or state is Standing.MEMBER:
             fix = _REPAIR_FIRST
-        elif removal.guests_owned_by(facts, node.pve_name):
+        elif reported_on(facts, node.name):
             text = "Fail over its guests first, which is no longer possible after the removal"
             fix = (pvefleet_step(text, failover_command(node.name)), *LEAVING_NODE_UNREACHABLE.fix)
         message = f"cannot shut down {node.name} for removal: the node is {problem}"
@@ -212,7 +213,7 @@ def _reference_findings(
         yield MUST_NOT_BOOT_AGAIN.finding(node.name, message)
     if (
         not is_in_nodelist(facts, node.name)
-        and not removal.guests_owned_by(facts, node.pve_name)
+        and not reported_on(facts, node.name)
         and removal.is_node_cleaned_up(facts, pve_name=node.pve_name, staying=staying).met
     ):
         message = f"{node.name} is not in the cluster and has no leftover files in /etc/pve"

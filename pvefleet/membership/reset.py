@@ -31,11 +31,11 @@ from pvefleet.facts.section import Login, Reads
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.membership import kept_guests, reset_checks
 from pvefleet.membership.join_checks import JOIN_TASK
-from pvefleet.membership.removal import guests_owned_by
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.membership.separated_guests import guest_confs, release_steps
 from pvefleet.model.membership import is_in_nodelist
+from pvefleet.model.ownership import reported_on
 from pvefleet.node_runtime.revert_timer import ARM_RUN_TIMER
 from pvefleet.node_runtime.scripts import shell_script
 
@@ -165,16 +165,16 @@ class ResetNode(Procedure[ResetPremise]):
         if in_nodelist and not cut_off:
             # No shutdown is needed: once it is standalone, the node can no longer act as a member.
             removal_premise = replace(RemoveNode((self.node,)).premise(facts), is_member=False)
-        assigned = guests_owned_by(facts, facts.node(self.node).pve_name) if removal_premise else ()
+        assigned = reported_on(facts, self.node) if removal_premise else {}
         # A reinstalled node has none of these guests, so they do not leave with the node.
         kept = {vmid for vmid, _ in guest_confs(facts.node(self.node))}
-        keeps_guests = self.node in separated_nodes(facts) or all(vmid in kept for vmid, _ in assigned)
+        keeps_guests = self.node in separated_nodes(facts) or kept.issuperset(assigned)
         return ResetPremise(
             reset_checks.shared_storages(facts, self.node),
             removal_premise,
             reset_checks.deletable_guests(facts, self.node, self.accepted),
             isolated=in_nodelist and cut_off,
-            departed_guests=tuple(sorted(vmid for vmid, _ in assigned)) if keeps_guests else (),
+            departed_guests=tuple(sorted(assigned)) if keeps_guests else (),
             onboot_off=() if is_last else kept_guests.unsafe_onboot_guests(facts, self.node),
         )
 

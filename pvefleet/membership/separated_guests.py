@@ -16,9 +16,9 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.findings.joining import DO_NOT_DESTROY
-from pvefleet.membership.removal import guests_owned_by
 from pvefleet.model.outside_guests import same_guest
 from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.ownership import reported_on
 
 
 def guest_confs(node: NodeFacts) -> dict[tuple[int, str], GuestConf | None]:
@@ -30,7 +30,7 @@ def guest_confs(node: NodeFacts) -> dict[tuple[int, str], GuestConf | None]:
 def rejoin_steps(facts: ClusterFacts, node: NodeFacts) -> Iterator[NextStep]:
     """Yield how to clear the guest configurations from *node*, because ``pvecm add`` refuses a node that has any."""
     guests = node.guests_owned.value.guests if node.guests_owned.or_none else ()
-    assigned, own_confs = set(guests_owned_by(facts, node.pve_name)), guest_confs(node)
+    assigned, own_confs = reported_on(facts, node.name).items(), guest_confs(node)
     members = (member for member in facts.responding_nodes if member.name not in hosts_outside_cluster(facts))
     cluster_confs = {key: conf for member in members for key, conf in guest_confs(member).items()}
     unassigned, to_compare = [], []

@@ -73,6 +73,7 @@ from pvefleet.migration.steps import (
     promise_of,
     target_gate,
 )
+from pvefleet.model.names import node_names
 from pvefleet.replication.run import run_job_step, wait_for_runs_step
 from pvefleet.replication.steps import enable_step
 
@@ -236,7 +237,7 @@ class _MigrationProcedure(Procedure[Premise]):
                 hint = migration_hint(facts, plan.staying[0].vmid, self.to, self.storage_map)
                 raise Refused(f"none of the selected guests can be migrated to {where}", hint=hint)
             raise NothingToDo(self.nothing_to_move.format(to=self.to))
-        pve_names = {node.name: node.pve_name for node in facts.nodes}
+        pve_names = node_names(facts).cluster_names
         names = {recovery.source: pve_names[recovery.source] for recovery in plan.from_replicas}
         orders: dict[str, move_request.Premise] = {}
         for order in (request.premise(facts) for request in _orders(plan)):

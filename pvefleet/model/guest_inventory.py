@@ -20,12 +20,11 @@ from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guest import Dispute, Guest, GuestInventory, GuestState
 from pvefleet.model.membership import Membership, membership
+from pvefleet.model.names import node_names
 from pvefleet.model.outside_guests import merge_standalone_nodes, with_outside_nodes
 from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.ownership import Place, guest_list_of
 from pvefleet.model.standing import Standing
-
-_Place = tuple[str, str]
-"""A guest's owner, by its name in the cluster, and the guest's type."""
 
 _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
 CONSOLE_TASKS = frozenset({"vncproxy", "spiceproxy", "vncshell", "spiceshell"})
@@ -37,15 +36,19 @@ CLONE_LOCKS = frozenset({"clone", "create"})
 
 @dataclass(frozen=True, slots=True)
 class _ConfigCopy:
-    """A configuration file as the node *reader* has it. *own* is true if that node owns the guest."""
+    """A configuration file as the node *reader* has it. It is in the directory of the node *owner*."""
 
     reader: str
-    own: bool
+    owner: str
     file: ConfigFile
 
     @property
-    def place(self) -> _Place:
-        return self.file.node, self.file.type
+    def own(self) -> bool:
+        return self.reader == self.owner
+
+    @property
+    def place(self) -> Place:
+        return Place(self.owner, self.file.type)
 
     @property
     def is_fully_parsed(self) -> bool:
@@ -141,24 +144,22 @@ class _Resolver:
 
     def __init__(self, facts: ClusterFacts, readers: Sequence[NodeFacts], members: Membership) -> None:
         self._members = members
-        self._aliases = {node.pve_name: node.name for node in facts.nodes}
+        names = node_names(facts)
         main = frozenset(members.main.viewers) if members.main else frozenset[str]()
         self._side = {viewer: number for number, part in enumerate(members.partitions) for viewer in part.viewers}
         self._nodes = sorted(readers, key=lambda node: node.name not in main)
         self._lists = {
-            node.name: {guest.vmid: (guest.node, guest.type) for guest in node.guests_owned.value.guests}
-            for node in self._nodes
-            if node.guests_owned.or_none
+            node.name: seen.value for node in self._nodes if (seen := guest_list_of(facts, node.name)).is_read
         }
         self._copies: dict[int, list[_ConfigCopy]] = {}
         self._everything = False
         self._looked: set[str] = set()
         for node in self._nodes:
             if (files := node[GUEST_CONFIGS].files.or_none) is not None:
-                self._looked.add(node.pve_name)
+                self._looked.add(node.name)
                 self._everything |= files.everything
                 for file in files.files:
-                    copy = _ConfigCopy(node.name, node.pve_name == file.node, file)
+                    copy = _ConfigCopy(node.name, names.in_inventory(file.node), file)
                     self._copies.setdefault(file.vmid, []).append(copy)
         self._states = {node.name: _listed(node) for node in self._nodes if node[GUESTS].listed.or_none}
         self._processes = {
@@ -173,7 +174,7 @@ class _Resolver:
 
     def inventory(self) -> GuestInventory:
         places = self._places()
-        owners = {self._aliases.get(pve_node, pve_node) for pve_node, _ in places.values()}
+        owners = {owner for owner, _ in places.values()}
         self._down = {owner for owner in owners if self._is_down(owner)}
         return GuestInventory(
             guests=tuple(self._guest(vmid, *places[vmid]) for vmid in sorted(places)),
@@ -187,23 +188,20 @@ class _Resolver:
             ),
         )
 
-    def _places(self) -> dict[int, _Place]:
+    def _places(self) -> dict[int, Place]:
         """Return each guest's owner and type: from the guest lists, else the files, else the nodes' own listings."""
-        places: dict[int, _Place] = {}
-        for listed in self._lists.values():
-            for vmid, place in listed.items():
-                places.setdefault(vmid, place)
+        places: dict[int, Place] = {}
+        for listed in reversed(self._lists.values()):
+            places.update(listed)
         for vmid, copies in self._copies.items():
             places.setdefault(vmid, copies[0].place)
-        pve_names = {name: pve_name for pve_name, name in self._aliases.items()}
         for name, states in self._states.items():
             for vmid, (kind, _, _) in states.items():
-                places.setdefault(vmid, (pve_names[name], kind))
+                places.setdefault(vmid, Place(name, kind))
         return places
 
-    def _guest(self, vmid: int, pve_node: str, kind: str) -> Guest:
-        node = self._aliases.get(pve_node, pve_node)
-        copy = self._copy(vmid, pve_node, kind)
+    def _guest(self, vmid: int, node: str, kind: str) -> Guest:
+        copy = self._copy(vmid, node, kind)
         conf = copy.file.conf if copy else None
         _, status, listed_name = self._states.get(node, {}).get(vmid, ("", "", None))
         if not status and node in self._processes and node not in self._states:
@@ -219,7 +217,7 @@ class _Resolver:
             conf=conf,
             problem=copy.file.problem if copy else "",
             config_from=copy.reader if copy else "",
-            config_missing=copy is None and (self._everything or pve_node in self._looked),
+            config_missing=copy is None and (self._everything or node in self._looked),
             pool=None if self._pools is None else self._pool_of.get(vmid, ""),
             ha_managed=None if self._ha is None else vmid in self._ha,
             has_running_task=self._tasks.has_task(vmid, node, conf),
@@ -227,13 +225,13 @@ class _Resolver:
             config_changed_at=copy.file.changed_at if copy else 0,
         )
 
-    def _copy(self, vmid: int, pve_node: str, kind: str) -> _ConfigCopy | None:
+    def _copy(self, vmid: int, node: str, kind: str) -> _ConfigCopy | None:
         """Return the most reliable copy of a configuration. The copies are already sorted by their node's priority."""
         copies = self._copies.get(vmid)
         if not copies:
             return None
         first = copies[0]
-        if len(copies) == 1 or (first.own and first.is_fully_parsed and first.place == (pve_node, kind)):
+        if len(copies) == 1 or (first.own and first.is_fully_parsed and first.place == (node, kind)):
             return first
         main = self._side.get(first.reader)
         return min(
@@ -241,7 +239,7 @@ class _Resolver:
             key=lambda copy: (
                 copy.file.conf is None,
                 not copy.is_fully_parsed,
-                copy.place != (pve_node, kind),
+                copy.place != (node, kind),
                 self._side.get(copy.reader) != main,
                 not copy.own,
             ),
@@ -263,7 +261,7 @@ class _Resolver:
                 lines = tuple(f"{name}: {self._describe_place(place)}" for name, place in views.items())
                 yield Dispute(vmid, self._partitions_disagree(views), lines)
 
-    def _disputed_copies(self, places: Mapping[int, _Place]) -> Iterable[Dispute]:
+    def _disputed_copies(self, places: Mapping[int, Place]) -> Iterable[Dispute]:
         for vmid in sorted(self._copies):
             # Compare only copies of the same file. Files on different nodes are a dispute about the owner.
             copies = [copy for copy in self._copies[vmid] if copy.place == places[vmid] and copy.file.conf is not None]
@@ -287,8 +285,8 @@ class _Resolver:
         firsts = [side_views[0] for side_views in by_side.values()]
         return any(first != firsts[0] for first in firsts[1:])
 
-    def _describe_place(self, place: _Place | None) -> str:
-        return f"{place[1]} guest owned by {self._aliases.get(place[0], place[0])}" if place else "no such guest"
+    def _describe_place(self, place: Place | None) -> str:
+        return f"{place.type} guest owned by {place.owner}" if place else "no such guest"
 
     def _running(self) -> Iterator[tuple[int, tuple[str, ...]]]:
         """Yield each running guest with its nodes. Skip guests with a task, as a migrating guest runs on two nodes."""

@@ -9,6 +9,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.names import node_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,12 +111,12 @@ def newest_corosync_conf(facts: ClusterFacts) -> ConfFile | None:
 def membership(facts: ClusterFacts) -> Membership:
     """Return the nodelist of the newest corosync.conf and the partitions that the responding nodes report."""
     record = newest_corosync_conf(facts)
-    aliases = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     peers = []
     for node in record.conf.nodes if record else ():
         pve_name = node.name or (node.addresses[0][1] if node.addresses else str(node.nodeid))
-        name = aliases.get(pve_name, pve_name)
-        peers.append(Peer(name, node.nodeid, node.votes, node.addresses, listed=pve_name in aliases))
+        name = names.in_inventory(pve_name)
+        peers.append(Peer(name, node.nodeid, node.votes, node.addresses, listed=names.is_listed(pve_name)))
     views: dict[tuple[frozenset[int], bool], list[str]] = {}
     for node_facts in facts.responding_nodes:
         quorum = node_facts.quorum.or_none
@@ -193,3 +194,11 @@ def unresponsive_members(facts: ClusterFacts) -> tuple[str, ...]:
 def lacks_pmxcfs(node: NodeFacts) -> bool:
     """Return whether the node's pmxcfs is stopped or hung."""
     return node.pmxcfs.kind is ProblemKind.TIMED_OUT or (node.pmxcfs.is_read and not node.pmxcfs.value.mounted)
+
+
+def cluster_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
+    """Return the responding nodes of the quorate partition, or the only node if it is standalone."""
+    responding = facts.responding_nodes
+    if not membership(facts).peers and len(responding) == 1 and in_no_cluster(responding[0]):
+        return tuple(responding)
+    return quorate_nodes(facts)

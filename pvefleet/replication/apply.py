@@ -32,6 +32,7 @@ from pvefleet.guests.placement.transfer_fit import transfer_findings
 from pvefleet.guests.replicas import jobs as replication_jobs
 from pvefleet.guests.replicas import last_copy
 from pvefleet.guests.steps.copy_estimate import longest_replication
+from pvefleet.model.names import node_names
 from pvefleet.replication.declared_jobs import Declaration, JobChange, diff_declared_jobs
 from pvefleet.replication.delete import job_removal_findings, unreplicated_data_lines
 from pvefleet.replication.job_schedule import schedule_findings
@@ -130,12 +131,10 @@ class ApplyJobs(Procedure[ApplyPremise]):
     def premise(self, facts: ClusterFacts) -> ApplyPremise:
         view = replication_jobs.require_quorate_view(facts)
         to_create, changed, undeclared = diff_declared_jobs(facts, view, self.entries)
-        pve_names = {node.name: node.pve_name for node in facts.nodes}
+        names = node_names(facts)
         with_replica = jobs_with_existing_replica(facts, to_create)
         new = tuple(
-            NewJob(
-                place.job, place.target, pve_names.get(place.target, place.target), settings, place.job in with_replica
-            )
+            NewJob(place.job, place.target, names.in_cluster(place.target), settings, place.job in with_replica)
             for place, settings in to_create.items()
         )
         to_remove = undeclared if self.prune else []

@@ -27,6 +27,7 @@ from pvefleet.guests.placement.volume_fit import missing_base_volumes
 from pvefleet.guests.replicas import jobs as replication_jobs
 from pvefleet.guests.replicas.jobs import JobSettings
 from pvefleet.guests.steps.copy_estimate import longest_replication
+from pvefleet.model.names import node_names
 from pvefleet.replication.job_schedule import schedule_findings
 from pvefleet.replication.steps import NewJob, create_step
 
@@ -97,7 +98,7 @@ class CreateJob(Procedure[CreateJobPremise]):
                     "replication.update changes the job. Show its state", f"{PROGRAM} replication.status {self.guest}"
                 )
                 raise Refused(message, hint=hint)
-        pve_name = next((node.pve_name for node in facts.nodes if node.name == self.target), self.target)
+        pve_name = node_names(facts).in_cluster(self.target)
         job_id = self._free_job_id(view)
         copied = bool(jobs_with_existing_replica(facts, [JobPlace(job_id, source, self.target)]))
         new_job = NewJob(job_id, self.target, pve_name, self.settings, copied)

@@ -30,8 +30,8 @@ from pvefleet.guests.placement.target_node import target_node
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.model.guest import GuestState
 from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.membership import membership
-from pvefleet.recovery.guest_restore import checks, originals
+from pvefleet.model.membership import cluster_nodes, membership
+from pvefleet.recovery.guest_restore import originals
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup, newest_points
 from pvefleet.recovery.guest_restore.decide import Decision, decide_restore
 from pvefleet.recovery.guest_restore.options import RestoreOptions
@@ -257,7 +257,7 @@ class _SiteDrill:
 
     def _shared_storage_findings(self) -> Iterator[Finding]:
         """Yield a finding for each enabled backup job of the standby that writes to the other cluster's backups."""
-        readers = [node for node in checks.cluster_nodes(self._facts) if node[BACKUP_JOBS].is_read]
+        readers = [node for node in cluster_nodes(self._facts) if node[BACKUP_JOBS].is_read]
         storages, theirs = self._view.storages.or_else({}), self.source.backups
         for job in readers[0][BACKUP_JOBS].or_else(()) if readers else ():
             if job.enabled and job.storage and _location(storages, job.storage) == _location(storages, theirs):

@@ -21,6 +21,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.guest import Guest, GuestState
 from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.names import node_names
 from pvefleet.storage.types import is_local_zfs, is_shared
 
 LabRequest = tuple[str, ...]
@@ -54,8 +55,8 @@ def model_lab(facts: ClusterFacts) -> LabModel:
     if record is None or not replication.storages.is_read:
         message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
         raise Refused(message, hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"))
-    pve_names = {node.name: node.pve_name for node in facts.nodes}
-    pve_names = {peer.name: pve_names.get(peer.name, peer.name) for peer in membership(facts).peers}
+    names = node_names(facts)
+    pve_names = {peer.name: names.in_cluster(peer.name) for peer in membership(facts).peers}
     first, links = (
         next(iter(pve_names.values())),
         len({link for node in record.conf.nodes for link, _ in node.addresses}),

@@ -15,6 +15,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.model.guest_inventory import RunningTasks, running_tasks
 from pvefleet.model.membership import membership
 from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.ownership import reported_owner
 
 Duplicate = tuple[int, tuple[str, ...]]
 """A VMID, and the nodes on which that guest runs."""
@@ -40,9 +41,5 @@ def duplicate_findings(facts: ClusterFacts, duplicates: Iterable[Duplicate]) -> 
     """Yield a finding for each of the *duplicates*. The main partition's guest list names the owner."""
     from pvefleet.guests.findings import running_twice_finding
 
-    main = membership(facts).main
-    lists = [node.guests_owned.or_none for node in facts.responding_nodes if main and node.name in main.viewers]
-    names = {node.pve_name: node.name for node in facts.nodes}
     for vmid, nodes in sorted(duplicates):
-        owner = next((guest.node for found in lists if found for guest in found.guests if guest.vmid == vmid), "")
-        yield running_twice_finding(facts, vmid, nodes, names.get(owner, owner))
+        yield running_twice_finding(facts, vmid, nodes, reported_owner(facts, vmid))

@@ -10,6 +10,7 @@ from pvefleet.facts.guests.listing import GUESTS, LocalGuests
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.model.guest import GuestState
 from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.ownership import reported_guests
 from pvefleet.model.running import guest_processes
 from pvefleet.status.report import GuestRow
 
@@ -18,7 +19,6 @@ _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
 
 def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
     """Return the guests sorted by VMID, from each node's own list or else from the cluster's guest list."""
-    aliases = {node.pve_name: node.name for node in facts.nodes}
     strangers = hosts_outside_cluster(facts)
     rows: dict[tuple[int, str], GuestRow] = {}
     answered = set()
@@ -29,17 +29,13 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
             if node.name not in strangers:
                 answered.add(node.name)
             rows.update({(row.vmid, row.node): row for row in _listed(node.name, here)})
-    members = [node for node in facts.responding_nodes if node.name not in strangers]
-    quorate_first = sorted(members, key=lambda node: not (node.quorum.or_none and node.quorum.value.quorate))
-    owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.or_none), None)
-    for guest in owned.guests if owned else ():
-        owner = aliases.get(guest.node, guest.node)
+    for vmid, (owner, kind) in reported_guests(facts).or_else({}).items():
         # The owner's own list is newer than a copy of the cluster's list: a guest that it lacks has just left.
         if owner not in answered:
             state, status = GuestState.UNKNOWN, ""
             if owner not in strangers:
-                state, status = _state_from_processes(facts, owner, guest.vmid, guest.type)
-            rows.setdefault((guest.vmid, owner), GuestRow(guest.vmid, guest.type, "", owner, state, status))
+                state, status = _state_from_processes(facts, owner, vmid, kind)
+            rows.setdefault((vmid, owner), GuestRow(vmid, kind, "", owner, state, status))
     shown = ((rows[key], *displayed_state(facts, key[1], key[0], rows[key].state)) for key in sorted(rows))
     return tuple(
         replace(row, state=state, detail=detail, outside=strangers.get(row.node)) for row, state, detail in shown

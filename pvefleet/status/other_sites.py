@@ -25,6 +25,7 @@ from pvefleet.guests.backup.standby import InstancePair
 from pvefleet.guests.owed import held_guests
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.model.guest_inventory import guest_inventory
+from pvefleet.model.ownership import reported_guests
 
 _MESSAGES = {
     GUESTS_RUN_AT_NO_SITE: "held here, and not known to run on {site}: {guests}",
@@ -41,8 +42,7 @@ _AFTER_TAKEOVER = (
 
 def linked_sites(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the clusters that existing guests are held for, or may have been taken over from."""
-    lists = (node.guests_owned.or_none for node in facts.responding_nodes)
-    existing = {guest.vmid for owned in lists if owned for guest in owned.guests}
+    existing = reported_guests(facts).or_else({})
     sources = {vmid: record.source for vmid, record in other_site.takeover_records(facts).or_else({}).items()}
     holds = {vmid: guest.site for vmid, guest in held_guests(facts).or_else({}).items() if guest.site}
     return tuple(sorted({site for vmid, site in (*sources.items(), *holds.items()) if vmid in existing}))

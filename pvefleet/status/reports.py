@@ -57,7 +57,8 @@ from pvefleet.guests.steps.pending_imports import endangered_guest_findings
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.model.guest import GuestState
 from pvefleet.model.membership import Membership, Peer, in_no_cluster, membership
-from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.names import node_names
+from pvefleet.model.ownership import guest_list_of, guests_on, reported_guests
 from pvefleet.replication.status import replication_findings, replication_summary
 from pvefleet.status.guest_rows import guest_rows
 from pvefleet.status.report import (
@@ -372,26 +373,15 @@ def _guest_counts(
         running_ct = Counter(guest.status for guest in here.containers)["running"]
         return len(here.vms), running_vms, len(here.containers), running_ct
     processes = node[GUESTS].processes.or_none if node else None
-    for owned in _guest_lists(facts, node):
-        own_guests = [(vmid, kind) for vmid, owner, kind in owned if owner == pve_name]
-        kinds = Counter(kind for _, kind in own_guests)
-        running = [(vmid, kind) for vmid, kind in own_guests if processes and vmid in processes.running]
+    guests = guest_list_of(facts, node.name) if node and node.guests_owned.is_read else reported_guests(facts)
+    if guests.is_read:
+        own_guests = guests_on(guests.value, node_names(facts).in_inventory(pve_name))
+        kinds = Counter(own_guests.values())
+        running = [(vmid, kind) for vmid, kind in own_guests.items() if processes and vmid in processes.running]
         vms = count_running(vmid for vmid, kind in running if kind == "qemu") if processes else None
         containers = sum(kind == "lxc" for _, kind in running) if processes else None
         return kinds["qemu"], vms, kinds["lxc"], containers
     return None, None, None, None
-
-
-def _guest_lists(facts: ClusterFacts, first: NodeFacts | None) -> Iterator[list[tuple[int, str, str]]]:
-    """Yield the guest lists that were read: the node's own first, then a quorate node's, then the other members'."""
-    strangers = hosts_outside_cluster(facts)
-    ranked = sorted(
-        (other for other in facts.responding_nodes if other is first or other.name not in strangers),
-        key=lambda other: (other is not first, not (other.quorum.or_none and other.quorum.value.quorate)),
-    )
-    for other in ranked:
-        if other.guests_owned.or_none:
-            yield [(guest.vmid, guest.node, guest.type) for guest in other.guests_owned.value.guests]
 
 
 def usage_rows(facts: ClusterFacts) -> tuple[UsageRow, ...]:

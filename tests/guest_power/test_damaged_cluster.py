@@ -19,6 +19,7 @@ from pvefleet.guest_power.procedures import StartGuests, StopGuests
 from pvefleet.guests.steps import gates
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.migration.migrate_and_failback import Migrate
+from pvefleet.model.ownership import unanimous_owners
 from pvefleet.snapshots.rollback import RollbackGuest
 from tests.released import clusters
 from tests.support import drain_stage, power_stage, restore_stage
@@ -203,7 +204,7 @@ def test_guest_ownership_checks_are_not_met_while_pmxcfs_is_stopped_on_a_node(tm
     stopped_pmxcfs(world)
     facts = world.facts()
 
-    assert not gates.guest_owners(facts).is_read
+    assert not unanimous_owners(facts).is_read
     assert not gates.is_quorate_and_owners_agree(facts, node=DAMAGED).met
     assert not gates.no_longer_owns(facts, node=DAMAGED, vmids=(100,)).met
 

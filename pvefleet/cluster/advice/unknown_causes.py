@@ -17,6 +17,7 @@ from pvefleet.core.formatting import selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.model.ownership import reported_guests
 
 _REPAIR = manual_step("Repair the fault, or undo the change that caused it")
 _GUESTS = (ObjectKind.VM, ObjectKind.CONTAINER)
@@ -38,10 +39,10 @@ def _with_failure(facts: ClusterFacts, finding: Finding) -> Finding:
     parts = re.split("[/:,]", finding.subject)
     name, places = "", {*parts, dict(finding.placeholders).get("node", "")}
     if kind is ObjectKind.VM:
-        owned = next((node.guests_owned.value.guests for node in facts.nodes if node.guests_owned.or_none), ())
-        if guest := next((guest for guest in owned if str(guest.vmid) in parts), None):
-            name, places = str(guest.vmid), {guest.node}
-            kind = ObjectKind.CONTAINER if guest.type == "lxc" else kind
+        guests = reported_guests(facts).or_else({})
+        if vmid := next((vmid for vmid in guests if str(vmid) in parts), None):
+            name, places = str(vmid), {guests[vmid].owner}
+            kind = ObjectKind.CONTAINER if guests[vmid].type == "lxc" else kind
     elif kind is ObjectKind.SERVICE and finding.affected:
         name = finding.affected[0]
     elif kind is ObjectKind.STORAGE and not finding.code.startswith("BKP"):

@@ -17,7 +17,8 @@ from pvefleet.findings.config import NODE_WITHOUT_CLUSTER
 from pvefleet.findings.joining import NODE_REINSTALLED
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import Membership
-from pvefleet.model.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster
+from pvefleet.model.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster, nodes_by_authority
+from pvefleet.model.ownership import reported_on
 from pvefleet.model.standing import Standing
 
 _DISK_OWNER = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-disk-[^/]*$")
@@ -27,15 +28,12 @@ _DISK_OWNER = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-disk-[^/]*$")
 def reinstalled_nodes(facts: ClusterFacts) -> Mapping[str, tuple[int, ...]]:
     """Map each reinstalled member to the VMIDs that the cluster still assigns to it."""
     outside = hosts_outside_cluster(facts)
-    members = [node for node in facts.responding_nodes if node.name not in outside]
-    members.sort(key=lambda node: not (node.quorum.or_none and node.quorum.value.quorate))
-    guests = next((node.guests_owned.value.guests for node in members if node.guests_owned.or_none), ())
-    files = (node[REPLICATION].jobs.or_none for node in members if node.has(REPLICATION))
+    files = (node[REPLICATION].jobs.or_none for node in nodes_by_authority(facts) if node.has(REPLICATION))
     jobs = next((file.jobs for file in files if file), ())
     found = {}
     for node in facts.responding_nodes:
         if outside.get(node.name) is Standing.HALF_JOINED and node.name not in separated_nodes(facts):
-            vmids = tuple(sorted(guest.vmid for guest in guests if guest.node == node.pve_name))
+            vmids = tuple(reported_on(facts, node.name))
             if vmids or any(node.pve_name in (job.source, job.target) for job in jobs):
                 found[node.name] = vmids
     return found

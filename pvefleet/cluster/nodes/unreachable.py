@@ -34,6 +34,7 @@ from pvefleet.findings.node import (
 )
 from pvefleet.findings.rescue import FAIL_OVER
 from pvefleet.model.membership import Membership
+from pvefleet.model.ownership import reported_on
 
 _BY_REASON = {
     UnreachableReason.HOST_KEY_CHANGED: (HOST_KEY_CHANGED, "the SSH host key of {name} differs from the trusted key"),
@@ -113,7 +114,7 @@ def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError,
         message = f"a bug in pvefleet prevented it from processing the response from {node.name}"
         return PROCESSING_FAILED.finding(node.name, message, [error.message])
     seen_by = membership.seen_by(node.name)
-    guests = _guests_of(facts, node)
+    guests = reported_on(facts, node.name)
     evidence = _evidence(node, error, membership, guests)
     if not isinstance(error, Unreachable):
         return RESPONSE_INCOMPLETE.finding(node.name, f"the response from {node.name} was incomplete", evidence)
@@ -251,12 +252,3 @@ def _is_quorum_forced(facts: ClusterFacts, membership: Membership) -> bool:
     """Check that expected votes were lowered. A node that returns may then overwrite the cluster's /etc/pve."""
     votes = sum(peer.votes for peer in membership.peers)
     return any(peer.quorum.or_none and peer.quorum.value.expected_votes < votes for peer in facts.responding_nodes)
-
-
-def _guests_of(facts: ClusterFacts, node: NodeFacts) -> dict[int, str]:
-    """Return the type of each guest of an unread node by VMID, from any other node's guest list."""
-    for other in facts.responding_nodes:
-        owned = other.guests_owned.or_none
-        if owned is not None:
-            return {guest.vmid: guest.type for guest in owned.guests if guest.node == node.pve_name}
-    return {}

@@ -20,6 +20,8 @@ from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import Membership, membership
+from pvefleet.model.names import NodeNames, node_names
+from pvefleet.model.ownership import GuestList, reported_guests
 from pvefleet.storage.types import with_reported_sharing
 
 DEFAULT_SCHEDULE = "*/15"
@@ -104,7 +106,7 @@ class ReplicationView:
     clock: float
     file: JobsFile | None
     jobs: tuple[ReplicationJob, ...]
-    guests: Seen[Mapping[int, tuple[str, str]]]
+    guests: Seen[GuestList]
     names: Mapping[int, str]
     configs: Mapping[int, GuestConf]
     storages: Seen[Mapping[str, Storage]]
@@ -142,12 +144,12 @@ class ReplicationView:
 @cached_per_facts
 def replication_view(facts: ClusterFacts) -> ReplicationView:
     """Return the view of replication. It has no jobs if no copy of replication.cfg was read."""
-    aliases = {node.pve_name: node.name for node in facts.nodes}
+    names = node_names(facts)
     members = membership(facts)
     ordered = _nodes_by_authority(facts, members)
     authority = next((node for node in ordered if node[REPLICATION].jobs.or_none), None)
     file = authority[REPLICATION].jobs.or_none if authority else None
-    jobs = tuple(_renamed(job, aliases) for job in file.jobs) if file else ()
+    jobs = tuple(_renamed(job, names) for job in file.jobs) if file else ()
     configs = _configs(ordered)
     peers = frozenset(peer.name for peer in members.peers)
     return ReplicationView(
@@ -155,12 +157,12 @@ def replication_view(facts: ClusterFacts) -> ReplicationView:
         clock=authority[REPLICATION].clock if authority and authority.has(REPLICATION) else 0.0,
         file=file,
         jobs=tuple(sorted(jobs, key=lambda job: (job.guest, job.number))),
-        guests=Seen.derived("the guest list", _guests(ordered, aliases)),
+        guests=reported_guests(facts),
         names={vmid: conf.get("name") or conf.get("hostname") or "" for vmid, conf in configs.items()},
         configs=configs,
         storages=Seen.derived("/etc/pve/storage.cfg", _storages(facts, ordered)),
         owners={
-            node.name: owner for node in facts.responding_nodes if (owner := _owner(node, members, aliases)) is not None
+            node.name: owner for node in facts.responding_nodes if (owner := _owner(node, members, names)) is not None
         },
         nodes=peers or None,
         listed=frozenset(node.name for node in facts.nodes) | (peers if facts.here else frozenset()),
@@ -183,17 +185,10 @@ def _nodes_by_authority(facts: ClusterFacts, members: Membership) -> tuple[NodeF
     return tuple(sorted(facts.responding_nodes, key=lambda node: rank.get(node.name, len(rank))))
 
 
-def _renamed(job: ReplicationJob, aliases: Mapping[str, str]) -> ReplicationJob:
-    source = aliases.get(job.source, job.source) if job.source else None
-    target = aliases.get(job.target, job.target)
+def _renamed(job: ReplicationJob, names: NodeNames) -> ReplicationJob:
+    source = names.in_inventory(job.source) if job.source else None
+    target = names.in_inventory(job.target)
     return job if (source, target) == (job.source, job.target) else replace(job, source=source, target=target)
-
-
-def _guests(ordered: tuple[NodeFacts, ...], aliases: Mapping[str, str]) -> Mapping[int, tuple[str, str]] | None:
-    owned = next((node.guests_owned.value for node in ordered if node.guests_owned.or_none), None)
-    if owned is None:
-        return None
-    return {guest.vmid: (aliases.get(guest.node, guest.node), guest.type) for guest in owned.guests}
 
 
 def _configs(ordered: tuple[NodeFacts, ...]) -> Mapping[int, GuestConf]:
@@ -228,14 +223,14 @@ def _storages(facts: ClusterFacts, ordered: tuple[NodeFacts, ...]) -> Mapping[st
     return None
 
 
-def _owner(node: NodeFacts, members: Membership, aliases: Mapping[str, str]) -> Owner | None:
+def _owner(node: NodeFacts, members: Membership, names: NodeNames) -> Owner | None:
     own = node.get(REPLICATION)
     if own is None:
         return None
     states = None
     running = None
     if own.states.is_read:
-        states = {(state.guest, aliases.get(state.target, state.target)): state for state in own.states.value}
+        states = {(state.guest, names.in_inventory(state.target)): state for state in own.states.value}
         if own.running.is_read:
             alive = {(process.pid, process.started) for process in own.running.value}
             running = frozenset(key for key, state in states.items() if (state.pid, state.ptime) in alive)

@@ -65,6 +65,7 @@ from pvefleet.guests.steps.downtime import impact_line
 from pvefleet.model.guest import GuestState
 from pvefleet.model.guest_inventory import CONSOLE_TASKS, guest_inventory
 from pvefleet.model.membership import membership
+from pvefleet.model.names import node_names
 from pvefleet.model.standing import without_unjoined_nodes
 
 HAND_OVER_TIMEOUT = 20.0
@@ -155,7 +156,7 @@ class EmergencyShutdown(Procedure[Premise]):
             cluster=facts.cluster,
             hostnames={
                 **{peer.name: peer.name for peer in membership(facts).peers if not peer.listed},
-                **{node.name: node.pve_name for node in facts.nodes},
+                **node_names(facts).cluster_names,
             },
             boots=boots,
             authkey=facts.fingerprint.authkey,

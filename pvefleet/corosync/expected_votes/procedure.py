@@ -36,6 +36,7 @@ from pvefleet.facts.section import Section
 from pvefleet.guests import rescue
 from pvefleet.guests.steps.released_starts import ReleasedStarts
 from pvefleet.model.membership import membership
+from pvefleet.model.ownership import reported_on
 
 _COMMAND_SECONDS = 10.0
 _LOCK_SECONDS = 60
@@ -115,9 +116,7 @@ class SetExpectedVotes(Procedure[Premise]):
         if not premise.absent:
             return ()
         offline = listed(premise.absent)
-        names = {node.pve_name for node in facts.nodes if node.name in premise.absent}
-        owned = next((node.guests_owned.value for node in facts.responding_nodes if node.guests_owned.or_none), None)
-        guests = [guest.vmid for guest in owned.guests if guest.node in names] if owned else []
+        guests = sorted(vmid for node in premise.absent for vmid in reported_on(facts, node))
         lines = []
         if guests:
             lines.append(f"guests of {offline} that could run twice: {listed(guests)}")

@@ -21,6 +21,7 @@ from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.kernel_messages import KEYWORDS
 from pvefleet.facts.replay import file_limits, recording
+from pvefleet.model.names import node_names
 
 _FORMAT = 1
 _FRAME = "why.json"
@@ -96,7 +97,7 @@ def load_inquiry(folder: Path) -> Inquiry:
 
 def save_round(folder: Path, name: str, facts: ClusterFacts, outcomes: Sequence[Outcome[NodeReading]]) -> None:
     """Add the nodes' answers in the round *name* to the recording in *folder*."""
-    pve_names = {node.name: node.pve_name for node in facts.nodes}
+    pve_names = node_names(facts).cluster_names
     raw_facts = RawFacts(
         cluster=facts.cluster,
         taken_at=facts.taken_at,

@@ -22,6 +22,7 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guest import Guest
 from pvefleet.model.guest_inventory import guest_inventory
 from pvefleet.model.membership import membership
+from pvefleet.model.names import node_names
 
 _ONE_OFF_FAILURE_SECONDS = 7 * 86400
 """How long the failure of a backup is reported if no job will repeat that backup."""
@@ -155,13 +156,13 @@ def _coverage(facts: ClusterFacts, readers: Sequence[NodeFacts], guests: Sequenc
         for member in members:
             by_member.setdefault(member, []).append(job)
     for_all = [job for job in jobs or () if job.all_guests and not job.pool and not job.vmids]
-    cluster_names = {node.name: node.pve_name for node in facts.nodes}
+    names = node_names(facts)
     storages = _storages(readers)
 
     def coverage_of(guest: Guest) -> Coverage:
         selecting = [*by_member.get(guest.vmid, ()), *by_member.get(guest.pool or "", ())]
         selecting += (job for job in for_all if guest.vmid not in job.excluded)
-        owner = cluster_names.get(guest.node, guest.node)
+        owner = names.in_cluster(guest.node)
         scheduled = {job: _storage_problem(job, owner, storages) for job in selecting if _runs_on(job, owner)}
         return Coverage(
             active=tuple(job for job, problem in scheduled.items() if not problem),

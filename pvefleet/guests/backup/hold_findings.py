@@ -17,6 +17,7 @@ from pvefleet.guests.comparison.unconfigured import recorded_data_findings
 from pvefleet.guests.owed import ended_holds, held_guests
 from pvefleet.guests.steps.gates import format_vmids
 from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.ownership import owners_in, reported_guests
 
 _PARTLY_HELD = (
     pvefleet_step(
@@ -51,9 +52,7 @@ def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     if not (held := held_guests(facts).or_none):
         return
     yield from _stopped_backup_findings(facts, [guest for guest in held.values() if guest.site])
-    names = {node.pve_name: node.name for node in facts.nodes}
-    lists = (node.guests_owned.or_none for node in reversed(quorate_nodes(facts) or facts.responding_nodes))
-    owners = {guest.vmid: names.get(guest.node, guest.node) for owned in lists if owned for guest in owned.guests}
+    owners = owners_in(reported_guests(facts).or_else({}))
     groups: dict[tuple[str, str, Fix], list[HeldGuest]] = {}
     for vmid, guest in sorted(held.items()):
         # A guest that exists and is held for another cluster is reported together with that cluster's state.

@@ -48,6 +48,7 @@ from pvefleet.guests.replicas.coverage import config_command, volume_findings
 from pvefleet.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.guests.steps.pending_imports import blocking_import_findings
 from pvefleet.guests.unknown_sharing import unknown_sharing_findings
+from pvefleet.model.names import node_names
 
 REPLICA_READS = frozenset({REPLICATION, GUEST_CONFIGS, ZFS, REPLICA_FILES})
 """The sections needed to determine whether a run or a removal would destroy data on the target."""
@@ -212,7 +213,7 @@ class _ReplicaChecker:
         self._facts = facts
         self._view = replication_view(facts)
         self._pools = pools_by_node(facts)
-        self._pve_names = {node.name: node.pve_name for node in facts.nodes}
+        self._names = node_names(facts)
         self._without_zfs = {
             node.name
             for node in facts.responding_nodes
@@ -261,7 +262,7 @@ class _ReplicaChecker:
 
     def _missing(self, target: str, storage: Storage) -> str:
         """Return why *target* cannot store volumes of *storage*; empty if it can or was not read."""
-        if storage.disabled or (storage.nodes and self._pve_names.get(target, target) not in storage.nodes):
+        if storage.disabled or (storage.nodes and self._names.in_cluster(target) not in storage.nodes):
             return f"storage {storage.id} is not enabled on {target}"
         if target in self._without_zfs:
             return f"{target} has no ZFS"

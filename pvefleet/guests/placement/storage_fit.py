@@ -13,6 +13,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.placement.fit import Need, Obstacle
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.names import node_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,5 +53,5 @@ class NodeStorages:
 def node_storages(facts: ClusterFacts, node: str) -> NodeStorages | None:
     """Return the storages of *node*, or None if storage.cfg was not read. *facts* need REPLICATION_CONFIG."""
     defined = replication_view(facts).storages.or_none
-    pve_name = next((member.pve_name for member in facts.nodes if member.name == node), node)
+    pve_name = node_names(facts).in_cluster(node)
     return None if defined is None else NodeStorages(defined, node, pve_name)

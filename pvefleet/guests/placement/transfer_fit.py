@@ -26,6 +26,7 @@ from pvefleet.facts.pve.node_logins import (
 from pvefleet.findings.node import TRANSFERS_WOULD_FAIL
 from pvefleet.guests.placement.fit import Obstacle
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.names import node_names
 
 READS = frozenset({HOST_KEY, NODE_LOGINS, TRANSFER_NETWORKS})
 _KEY = "/root/.ssh/id_rsa"
@@ -108,8 +109,8 @@ def _logins(facts: ClusterFacts, source: str, target: str, purpose: str) -> Iter
     here = facts.responding_node(source)
     seen, networks = here.get(NODE_LOGINS) if here else None, _networks(here)
     used = ("", networks.network_for(purpose) if networks else "")
-    names = [node.pve_name for node in facts.nodes if node.name == target]
-    return (login for login in (seen.or_else(()) if seen else ()) if login.node in names and login.network in used)
+    name = node_names(facts).in_cluster(target)
+    return (login for login in (seen.or_else(()) if seen else ()) if login.node == name and login.network in used)
 
 
 def _login_failure(source: str, node: NodeFacts, login: NodeLogin) -> tuple[str, Fix]:

@@ -31,6 +31,7 @@ from pvefleet.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
 from pvefleet.model.guest import Guest, GuestState
+from pvefleet.model.names import node_names
 from pvefleet.model.outside_hosts import hosts_outside_cluster
 from pvefleet.storage.naming import copied_name
 from pvefleet.storage.types import Backend, backend_of, is_local
@@ -230,8 +231,8 @@ def _return_to(facts: ClusterFacts, guest: Guest, node: str) -> Fix:
         # A move of the file would reverse the job, which could then overwrite a newer replica.
         command = f"{PROGRAM} guest.switchover --guests {vmid} --to {node}"
         return (pvefleet_step(f"Recover the guest from its replica on {node}", command),)
-    names = {member.name: member.pve_name for member in facts.nodes}
-    old, new = (f"/etc/pve/nodes/{names.get(name, name)}/{_DIRECTORIES[guest.type]}/" for name in (guest.node, node))
+    names = node_names(facts)
+    old, new = (f"/etc/pve/nodes/{names.in_cluster(name)}/{_DIRECTORIES[guest.type]}/" for name in (guest.node, node))
     text = f"move its configuration back, on {node}"
     move = native_step(text, join(("mv", "-n", f"{old}{vmid}.conf", new)), node=node, condition=condition)
     start = pvefleet_step("Then start the guest", f"pvefleet guest.start {vmid}")

@@ -132,7 +132,8 @@ def steps_before_move(view: ReplicationView, vmid: int, volume: Volume) -> Fix:
 
 
 def _is_container(view: ReplicationView, vmid: int) -> bool:
-    return view.guests.or_else({}).get(vmid, ("", ""))[1] == "lxc"
+    place = view.guests.or_else({}).get(vmid)
+    return place is not None and place.type == "lxc"
 
 
 def _unreplicated_findings(

@@ -1,13 +1,8 @@
-"""Checks that many procedures share: which node owns a guest, and where the guest is running.
-
-On a node that has just rejoined, ``/etc/pve`` is writable a few seconds before it has the cluster's content. The owner
-of a guest is therefore known only if all quorate nodes report the same one. A node whose pmxcfs is stopped or hung has
-no copy to report. It does not block a change on another node while a majority of the cluster can confirm the owner.
-"""
+"""Checks that many procedures share: which node owns a guest, and where the guest is running."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Protocol
 
 from pvefleet.cluster.ha_model import build_ha_model
@@ -15,10 +10,9 @@ from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.observation import Seen
 from pvefleet.guests.steps.guest_marks import marked_guest
-from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.membership import lacks_pmxcfs, membership, quorate_nodes, unresponsive_members
+from pvefleet.model.membership import lacks_pmxcfs, quorate_nodes, unresponsive_members
+from pvefleet.model.ownership import owners_for_change_on, unanimous_owners, why_owners_are_unconfirmed
 from pvefleet.model.running import has_process, is_running
 
 
@@ -55,51 +49,6 @@ def all_members_responded(facts: ClusterFacts, *, except_nodes: Collection[str])
     return unmet(f"cluster member {', '.join(unresponsive)} is unreachable") if unresponsive else MET
 
 
-@cached_per_facts
-def ownership_sources(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
-    """Return the quorate nodes that must agree on the owners: those with pmxcfs if they have a majority, else all."""
-    quorate = quorate_nodes(facts)
-    working = tuple(node for node in quorate if not lacks_pmxcfs(node))
-    votes = {peer.name: peer.votes for peer in membership(facts).peers}
-    return working if 2 * sum(votes.get(node.name, 0) for node in working) > sum(votes.values()) else quorate
-
-
-def why_owners_are_unconfirmed(facts: ClusterFacts) -> str:
-    """Return why too few nodes have pmxcfs to confirm which node owns a guest, or an empty string."""
-    if names := ", ".join(node.name for node in ownership_sources(facts) if lacks_pmxcfs(node)):
-        return f"/etc/pve could not be read on {names}, and too few other nodes can confirm which node owns a guest"
-    return ""
-
-
-@cached_per_facts
-def guest_owners(facts: ClusterFacts) -> Seen[Mapping[int, str]]:
-    """Return each guest's owner by its hosts.toml name; unread unless all quorate nodes report the same owners."""
-    return Seen.derived("a guest list on which all quorate nodes agree", _agreed_owners(facts, quorate_nodes(facts)))
-
-
-@cached_per_facts
-def _confirmed_owners(facts: ClusterFacts) -> Mapping[int, str] | None:
-    return _agreed_owners(facts, ownership_sources(facts))
-
-
-def _owners_for_change_on(facts: ClusterFacts, node: str) -> Mapping[int, str] | None:
-    """Return the owners for a change on *node*. Other nodes may lack pmxcfs only if *node* itself confirms them."""
-    is_source = any(source.name == node for source in ownership_sources(facts))
-    return _confirmed_owners(facts) if is_source else guest_owners(facts).or_none
-
-
-def _agreed_owners(facts: ClusterFacts, nodes: Sequence[NodeFacts]) -> Mapping[int, str] | None:
-    lists = [node.guests_owned.or_none for node in nodes]
-    # The version counter of a configuration is local to each node, so it is left out of the comparison.
-    reported = [
-        {guest.vmid: (guest.node, guest.type) for guest in owned.guests} for owned in lists if owned is not None
-    ]
-    if not reported or len(reported) < len(lists) or any(other != reported[0] for other in reported[1:]):
-        return None
-    aliases = {node.pve_name: node.name for node in facts.nodes}
-    return {vmid: aliases.get(node, node) for vmid, (node, _) in reported[0].items()}
-
-
 OWNERS_DISAGREE = unmet("the quorate nodes do not all report the same guest ownership")
 
 
@@ -111,7 +60,7 @@ def _unknown_owners(facts: ClusterFacts, node: str) -> Verdict:
 
 def still_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* still owns all of these guests."""
-    known = _owners_for_change_on(facts, node)
+    known = owners_for_change_on(facts, node).or_none
     if known is None:
         return _unknown_owners(facts, node)
     moved = [vmid for vmid in vmids if known.get(vmid) != node]
@@ -120,7 +69,7 @@ def still_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdi
 
 def no_longer_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* no longer owns any of these guests, regardless of their new owner."""
-    known = _owners_for_change_on(facts, node)
+    known = owners_for_change_on(facts, node).or_none
     if known is None:
         return _unknown_owners(facts, node)
     left = [vmid for vmid in vmids if known.get(vmid) == node]
@@ -154,7 +103,7 @@ def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[TargetedGuest], p
     Hosts outside the cluster count, because a removed node may still run the guest. A step may wait for it to stop.
     A guest that the node *previous_owner* still owns is skipped: that node may run it, and no other node starts it.
     """
-    known = guest_owners(facts).or_else({}) if previous_owner else {}
+    known = unanimous_owners(facts).or_else({}) if previous_owner else {}
     for guest in guests:
         if previous_owner and known.get(guest.vmid) == previous_owner:
             continue
@@ -183,7 +132,7 @@ def has_quorum(facts: ClusterFacts, *, node: str) -> Verdict:
 def is_quorate_and_owners_agree(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that *node* is quorate and that all quorate nodes agree on which node owns each guest."""
     member = has_quorum(facts, node=node)
-    return _unknown_owners(facts, node) if member.met and _owners_for_change_on(facts, node) is None else member
+    return _unknown_owners(facts, node) if member.met and not owners_for_change_on(facts, node).is_read else member
 
 
 def does_not_run(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
@@ -204,7 +153,7 @@ def runs_on(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
 
 def arrived_on_target(facts: ClusterFacts, *, guest: TargetedGuest, runs: bool) -> Verdict:
     """Check that the target node owns the guest, that the guest is unlocked and, with *runs*, that it is running."""
-    known = _owners_for_change_on(facts, guest.target)
+    known = owners_for_change_on(facts, guest.target).or_none
     if known is None:
         return _unknown_owners(facts, guest.target)
     if known.get(guest.vmid) != guest.target:

@@ -23,9 +23,9 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.guests import END_IMPORT_ORDER, IMPORT_PENDING
 from pvefleet.findings.output import SAFETY_SOURCE_UNREAD
 from pvefleet.guests.replicas.state import replication_time_of
-from pvefleet.guests.steps import gates
 from pvefleet.guests.steps.import_commands import end_imports_lines
 from pvefleet.model.membership import quorate_nodes, unresponsive_members
+from pvefleet.model.ownership import unanimous_owners
 
 if TYPE_CHECKING:
     from pvefleet.engine.steps import ActionStep
@@ -78,7 +78,7 @@ def with_import_gate(step: ActionStep, *places: Place) -> ActionStep:
 
 def ha_start_places(facts: ClusterFacts, vmids: Iterable[int]) -> Iterator[Place]:
     """Yield where HA would start each guest: on its owner, or on any node if the owner has left the cluster."""
-    owners, quorate = gates.guest_owners(facts).or_else({}), [node.name for node in quorate_nodes(facts)]
+    owners, quorate = unanimous_owners(facts).or_else({}), [node.name for node in quorate_nodes(facts)]
     members = {*quorate, *unresponsive_members(facts)}
     for vmid in vmids:
         yield from ((node, vmid) for node in ([owners[vmid]] if owners.get(vmid) in members else quorate))

@@ -36,6 +36,7 @@ from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
 from pvefleet.guests.steps.released_starts import ReleasedStarts
+from pvefleet.model.names import node_names
 from pvefleet.node_runtime.programs import python_program
 from pvefleet.recovery.database import sources, swap_program
 from pvefleet.recovery.database.backup_file_command import read_planned_database
@@ -151,7 +152,7 @@ class RepairDatabase(Procedure[RepairPremise]):
             changes += ("+ the files that are lost on the disk are taken from the running pmxcfs",)
         if backup and backup.copy:
             changes += backup_lines(check.copy, backup.copy)
-        names = {peer.name: peer.pve_name for peer in facts.nodes}
+        names = node_names(facts)
         owners = _new_owners(facts, decision, check.copy)
         return RepairPremise(
             decision.method,
@@ -160,7 +161,7 @@ class RepairDatabase(Procedure[RepairPremise]):
             changes,
             sources.is_clustered(facts, node),
             sources.is_mounted(node),
-            tuple(names.get(peer, peer) for peer in decision.peers),
+            tuple(names.in_cluster(peer) for peer in decision.peers),
             backup.path if backup else "",
             backup.copy.version if backup and backup.copy else 0,
             decision.needs_memory,

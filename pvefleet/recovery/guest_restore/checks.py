@@ -6,7 +6,7 @@ the node once the native command has succeeded, and only that counts as done.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from pvefleet.cluster.quorum.expected_votes import offline_nodes
 from pvefleet.cluster.replicas.model import replication_view
@@ -16,28 +16,17 @@ from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.copy_progress import describe_progress
 from pvefleet.core.failure_reason import is_archive_damage
 from pvefleet.engine.commands import REFUSED
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guests.steps import gates
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.membership import in_no_cluster, lacks_pmxcfs, membership, quorate_nodes
+from pvefleet.model.membership import cluster_nodes, lacks_pmxcfs
 from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.ownership import confirmed_owner, confirmed_owners, confirming_nodes, why_owners_are_unconfirmed
 from pvefleet.recovery.guest_restore.archive_check import DAMAGED
 from pvefleet.recovery.guest_restore.premise import OldVolume, RestoredGuest
-
-
-def cluster_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
-    """Return the responding nodes of the quorate partition, or the only node if it is standalone."""
-    responding = facts.responding_nodes
-    if not membership(facts).peers and len(responding) == 1 and in_no_cluster(responding[0]):
-        return tuple(responding)
-    return quorate_nodes(facts)
-
-
-def _ownership_sources(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
-    return gates.ownership_sources(facts) or cluster_nodes(facts)
 
 
 @cached_per_facts
@@ -51,41 +40,24 @@ def writable_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     return tuple(node.name for node in cluster_nodes(facts) if can_start_guests(facts, node=node.name).met)
 
 
-@cached_per_facts
-def _owners_by_node(facts: ClusterFacts) -> tuple[Mapping[int, str] | None, ...]:
-    names = {node.pve_name: node.name for node in facts.nodes}
-    lists = (node.guests_owned.or_none for node in _ownership_sources(facts))
-    return tuple(
-        None if owned is None else {guest.vmid: names.get(guest.node, guest.node) for guest in owned.guests}
-        for owned in lists
-    )
-
-
-@cached_per_facts
-def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
-    """Return each guest's node, also on a standalone node; None unless all quorate nodes report the same owners."""
-    first, *others = _owners_by_node(facts) or (None,)
-    return first if all(other == first for other in others) else None
-
-
 def why_cluster_is_not_ready(facts: ClusterFacts) -> str:
     """Return why the state of quorum and /etc/pve allows no restore, or an empty string."""
-    if unconfirmed := gates.why_owners_are_unconfirmed(facts):
+    if unconfirmed := why_owners_are_unconfirmed(facts):
         return unconfirmed
-    if unlisted := ", ".join(node.name for node in _ownership_sources(facts) if not node.guests_owned.is_read):
+    if unlisted := ", ".join(node.name for node in confirming_nodes(facts) if not node.guests_owned.is_read):
         return f"the guest list of {unlisted} could not be read"
     if not writable_nodes(facts):
         if late := ", ".join(node.name for node in facts.responding_nodes if node.quorum.kind is ProblemKind.TIMED_OUT):
             return f"the quorum status of {late} could not be read"
         return "no reachable node is quorate and can write to /etc/pve"
-    return "the nodes do not agree on which node owns each guest" if owners(facts) is None else ""
+    return "" if confirmed_owners(facts).is_read else "the nodes do not agree on which node owns each guest"
 
 
 def is_owned_by(facts: ClusterFacts, *, vmid: int, nodes: Sequence[str]) -> Verdict:
     """Check that one of *nodes* has the guest's configuration. An empty name stands for no configuration."""
     # Other guests are being created meanwhile, so the nodes need to agree only about this one.
-    reported = {None if known is None else known.get(vmid, "") for known in _owners_by_node(facts)}
-    if len(reported) != 1 or (owner := reported.pop()) is None or owner in nodes_without_pmxcfs(facts):
+    owner = confirmed_owner(facts, vmid).or_none
+    if owner is None or owner in nodes_without_pmxcfs(facts):
         return gates.OWNERS_DISAGREE
     if owner in nodes:
         return MET

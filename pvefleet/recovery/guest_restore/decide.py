@@ -29,6 +29,8 @@ from pvefleet.guests.startup import start_rank
 from pvefleet.guests.storages import storages_of
 from pvefleet.model.guest import Guest
 from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import cluster_nodes
+from pvefleet.model.names import node_names
 from pvefleet.recovery.guest_restore import checks, earlier_takeovers, originals, takeover
 from pvefleet.recovery.guest_restore.archive_check import restore_detects_damage
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
@@ -136,7 +138,7 @@ class _Planner:
     def __init__(
         self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
     ) -> None:
-        view, held, nodes = replication_view(facts), held_guests(facts).or_none, checks.cluster_nodes(facts)
+        view, held, nodes = replication_view(facts), held_guests(facts).or_none, cluster_nodes(facts)
         hint = suggest(f"{PROGRAM} cluster.status")
         if why := checks.why_cluster_is_not_ready(facts):
             raise Refused(f"cannot restore guests: {why}", hint=hint)
@@ -356,7 +358,7 @@ class _Planner:
         guest = replace(guest, volumes=volumes, unsaved=tuple(originals.unsaved_disks(backup, existing).items()))
         if existing is None:
             return guest
-        pve_name = next((node.pve_name for node in self._facts.nodes if node.name == existing.node), existing.node)
+        pve_name = node_names(self._facts).in_cluster(existing.node)
         old = OldConfig(existing.node, pve_name, existing.type, existing.owner_down)
         used = storages_of(existing.conf) if existing.conf else frozenset[str]()
         others = sorted(name for name in used if name in self.storages and not is_local_zfs(self.storages[name]))

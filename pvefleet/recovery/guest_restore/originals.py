@@ -52,7 +52,8 @@ from pvefleet.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guest import Guest
 from pvefleet.model.guest_inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.membership import membership
+from pvefleet.model.membership import cluster_nodes, membership
+from pvefleet.model.ownership import confirmed_owners
 from pvefleet.recovery.guest_restore import checks
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.premise import OldVolume
@@ -107,7 +108,7 @@ def zfs_volumes(facts: ClusterFacts) -> Mapping[int, list[tuple[str, str]]]:
     storages = replication_view(facts).storages.value
     parents = {storage.get("pool") for storage in storages.values() if is_local_zfs(storage)}
     found: dict[int, list[tuple[str, str]]] = defaultdict(list)
-    for node in checks.cluster_nodes(facts):
+    for node in cluster_nodes(facts):
         pool = pool_of(facts, node.name)
         for dataset in pool.datasets if pool else ():
             parent, _, name = dataset.rpartition("/")
@@ -157,7 +158,7 @@ def _reservation(facts: ClusterFacts, node: str, dataset: str) -> int:
 
 def may_keep_old_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> bool:
     """Return whether *node* may have old volumes of the guest that the restore cannot rename."""
-    is_member = any(member.name == node for member in checks.cluster_nodes(facts))
+    is_member = any(member.name == node for member in cluster_nodes(facts))
     is_unread = not is_member or pool_of(facts, node) is None or node in checks.nodes_without_pmxcfs(facts)
     return is_unread or pool_hiding_volumes(facts, backup, node) is not None
 
@@ -205,7 +206,7 @@ def has_same_devices(backup: ChosenBackup, guest: Guest | None) -> bool:
 
 def disabled_backup_jobs_findings(facts: ClusterFacts, held: Sequence[Guest]) -> Iterator[Finding]:
     """Yield a finding for each backup job that holding these guests disables for all its other guests too."""
-    lists = (node[BACKUP_JOBS].or_none for node in checks.cluster_nodes(facts))
+    lists = (node[BACKUP_JOBS].or_none for node in cluster_nodes(facts))
     for job in next((jobs for jobs in lists if jobs is not None), ()):
         if job.pool:
             included = [guest.vmid for guest in held if guest.pool == job.pool]
@@ -227,7 +228,7 @@ def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
 
     *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS and HELD_GUESTS.
     """
-    if owner := (checks.owners(facts) or {}).get(vmid):
+    if owner := confirmed_owners(facts).or_else({}).get(vmid):
         return f"guest {vmid} exists on {owner}"
     if not (stopped := checks.runs_nowhere(facts, vmid=vmid)).met:
         return stopped.why
@@ -243,7 +244,7 @@ def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
 @cached_per_facts
 def ha_states(facts: ClusterFacts) -> Mapping[int, str]:
     """Return the requested state of each HA resource, by VMID."""
-    lists = (node[GUEST_CONFIGS].ha.or_none for node in checks.cluster_nodes(facts) if node.has(GUEST_CONFIGS))
+    lists = (node[GUEST_CONFIGS].ha.or_none for node in cluster_nodes(facts) if node.has(GUEST_CONFIGS))
     resources = next((found for found in lists if found is not None), ())
     return {resource.vmid: resource.state or "started" for resource in resources if resource.vmid is not None}
 
@@ -269,7 +270,7 @@ def _why_original_may_run(facts: ClusterFacts, vmid: int, guest: Guest | None) -
         return None
     if guest.owner_down:
         return _why_dead_owner_may_run(facts, guest.node)
-    if all(node.name != guest.node for node in checks.cluster_nodes(facts)):
+    if all(node.name != guest.node for node in cluster_nodes(facts)):
         return f"its node {guest.node} is running, but is not quorate or could not be read", _NODE_UNREAD_FIX
     if guest.node in checks.nodes_without_pmxcfs(facts):
         return f"/etc/pve could not be read on its node {guest.node}", _PMXCFS_FIX
@@ -391,7 +392,7 @@ def replica_target_finding(facts: ClusterFacts, vmid: int, node: str) -> Finding
     The sender's snapshots are also on the disks that it sends, and on their replicas of Proxmox VE.
     """
     pool = pool_of(facts, node)
-    if pool is None or (checks.owners(facts) or {}).get(vmid) == node:
+    if pool is None or confirmed_owners(facts).or_else({}).get(vmid) == node:
         return None
     for dataset in (dataset for name, dataset in zfs_volumes(facts).get(vmid, ()) if name == node):
         names = [snapshot.name for snapshot in pool.snapshots.get(dataset, ())]

@@ -24,6 +24,7 @@ from pvefleet.guests.needs import MIB, Needs
 from pvefleet.guests.placement.node_fit import can_start
 from pvefleet.guests.placement.target_node import target_node
 from pvefleet.model.guest_inventory import guests_by_vmid
+from pvefleet.model.membership import cluster_nodes
 from pvefleet.recovery.guest_restore import checks, originals
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.options import RestoreOptions
@@ -115,7 +116,7 @@ def _required_storages(facts: ClusterFacts, request: TrialRequest) -> Mapping[st
     view, records, hint = replication_view(facts), recorded_tests(facts), f"{PROGRAM} cluster.status"
     if why := checks.why_cluster_is_not_ready(facts):
         raise Refused(f"cannot test a restore: {why}", hint=hint)
-    has_ha = any(node[GUEST_CONFIGS].ha.is_read for node in checks.cluster_nodes(facts))
+    has_ha = any(node[GUEST_CONFIGS].ha.is_read for node in cluster_nodes(facts))
     if not view.storages.is_read or view.file is None or records is None or not has_ha:
         unread = "the storages, replication jobs, HA resources or earlier tests"
         raise Refused(f"cannot test a restore: {unread} could not be read", hint=suggest(f"{PROGRAM} cluster.check"))

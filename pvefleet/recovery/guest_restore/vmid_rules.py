@@ -9,7 +9,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.vmid_rules import VMID_RULES, VmidRules
 from pvefleet.findings.guest_restore import VMID_NOT_ALLOWED
-from pvefleet.recovery.guest_restore.checks import cluster_nodes
+from pvefleet.model.membership import cluster_nodes
 
 
 def vmid_rules(facts: ClusterFacts) -> VmidRules | None:

@@ -21,6 +21,7 @@ from pvefleet.guests.comparison.model import Comparison
 from pvefleet.guests.comparison.staleness import HOLDER, is_from_rebuild
 from pvefleet.model.guest import Guest
 from pvefleet.model.membership import membership, quorate_nodes
+from pvefleet.model.names import node_names
 from pvefleet.storage.types import is_local_zfs, type_of
 
 READS = frozenset({HELD_VOLUMES, ZFS, REPLICA_FILES}) | compare.VOLUME_READS
@@ -109,8 +110,8 @@ def _replica_problem(
     if not (targets or was_replicated):
         return ""
     members = {member.name: member for member in quorate_nodes(facts)}
-    aliases = {other.pve_name: other.name for other in facts.nodes}
-    receivers = [aliases.get(name, name) for name in targets]
+    names = node_names(facts)
+    receivers = [names.in_inventory(name) for name in targets]
     required = receivers or [peer.name for peer in membership(facts).peers]
     has_copy = False
     for name in sorted({*required, *members} - {node.name}):

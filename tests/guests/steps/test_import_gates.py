@@ -10,8 +10,8 @@ import pytest
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.findings.guests import IMPORT_PENDING
-from pvefleet.guests.steps.gates import guest_owners
 from pvefleet.ha.manage_resources import AddGuests
+from pvefleet.model.ownership import unanimous_owners
 from tests.released.changes import CHANGES
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.stage import Stage
@@ -32,7 +32,7 @@ GATED = (
 
 
 def add_imports_everywhere(stage: Stage) -> None:
-    vmids = {100, *guest_owners(stage.world.facts()).or_else(())}
+    vmids = {100, *unanimous_owners(stage.world.facts()).or_else(())}
     for node in stage.world.nodes.values():
         for vmid in vmids:
             add_import(node, vmid)
