@@ -253,16 +253,20 @@ def are_lrms_reporting(facts: ClusterFacts) -> Verdict:
 def are_resources_protected(facts: ClusterFacts) -> Verdict:
     """Check that no resource is still frozen, and that no node with started resources reports a released watchdog.
 
-    Resources on an offline node are exempt, because they stay frozen until the node returns.
+    A resource stays frozen while its node is offline or in maintenance mode. That is accepted for an offline node, and
+    for a guest that need not run.
     """
     view = build_ha_model(facts)
-    stay_frozen = frozen_on_offline_nodes(facts, view)
-    frozen = next(
-        (service for service in view.services.values() if service.state == "freeze" and service.sid not in stay_frozen),
-        None,
-    )
-    if frozen is not None:
-        return unmet(f"HA resource {frozen.sid} is still frozen")
+    on_offline_nodes = frozen_on_offline_nodes(facts, view)
+    in_maintenance = {lrm.name for lrm in view.lrms if lrm.status and lrm.status.mode == "maintenance"}
+    for sid, service in view.services.items():
+        if service.state != "freeze" or sid in on_offline_nodes:
+            continue
+        if service.node not in in_maintenance:
+            return unmet(f"HA resource {sid} is still frozen")
+        resource = view.resources.value.get(sid)
+        if resource is not None and resource.state not in ("stopped", "disabled"):
+            return unmet(f"HA resource {sid} stays frozen while {service.node} is in maintenance mode")
     active_nodes = {service.node for service in view.services.values() if service.state == "started"}
     unarmed = next((name for name in cluster_health.nodes_with_released_watchdog(facts) if name in active_nodes), None)
     return unmet(f"the watchdog on {unarmed} is not armed yet") if unarmed else MET

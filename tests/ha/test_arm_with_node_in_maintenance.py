@@ -14,9 +14,6 @@ from pvefleet.engine import planning, runs
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.known_faults import known_fault
-
-WAITS_FOR_THAW = known_fault("arming waits for a resource that stays frozen")
 
 
 def drained_node(directory: Path, *, keeps_stopped_guest: bool) -> Stage:
@@ -35,16 +32,18 @@ def run(stage: Stage, procedure, number: int):
     return runs.start(plan, context, f"20261121-032104-000{number}")
 
 
-@pytest.mark.parametrize("keeps_stopped_guest", [False, pytest.param(True, marks=WAITS_FOR_THAW)])
-def test_disarm_and_arm(tmp_path: Path, keeps_stopped_guest: bool) -> None:
+@pytest.mark.parametrize("keeps_stopped_guest", [False, True])
+def test_ha_is_armed_again_although_a_node_is_in_maintenance_mode(tmp_path: Path, keeps_stopped_guest: bool) -> None:
     stage = drained_node(tmp_path / "stage", keeps_stopped_guest=keeps_stopped_guest)
     assert run(stage, DisarmHa(), 1).state is RunState.DONE
     report = run(stage, ArmHa(), 2)
     assert report.state is RunState.DONE, (report.steps, report.next)
 
 
-@pytest.mark.parametrize("keeps_stopped_guest", [False, pytest.param(True, marks=WAITS_FOR_THAW)])
-def test_corosync_restart_with_temporary_disarm(tmp_path: Path, keeps_stopped_guest: bool) -> None:
+@pytest.mark.parametrize("keeps_stopped_guest", [False, True])
+def test_corosync_restart_arms_ha_again_although_a_node_is_in_maintenance_mode(
+    tmp_path: Path, keeps_stopped_guest: bool
+) -> None:
     stage = drained_node(tmp_path / "stage", keeps_stopped_guest=keeps_stopped_guest)
     report = run(stage, RestartCorosync(("pve03",), disarm_ha=True), 1)
     assert report.state is RunState.DONE, (report.steps[-1], report.next)
