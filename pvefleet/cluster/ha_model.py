@@ -68,7 +68,7 @@ class HaModel:
         resources: the configured HA resources, by resource ID.
         services: the resources in the manager status, by resource ID.
         node_states: each node's state in the manager status.
-        guests: each guest's node and type by VMID, from the guest list of the same node.
+        guests: each guest's node and type by VMID, as the most reliable member reports them.
         major_versions: the major version of Proxmox VE on each responding node.
         rule_changes_need_resources: whether a node may reject a change of a rule that omits its resources.
     """

@@ -162,25 +162,32 @@ class Fleet:
         def on_all(work: Callable[[Node], cluster.NodeReading]) -> Sequence[Outcome[cluster.NodeReading]]:
             return self.fan_out(work, nodes=self.nodes, seconds=facts_script.max_seconds(slow_node_seconds))
 
-        raw = cluster.poll_nodes(
-            self.entries,
-            facts_script,
-            on_all,
-            cluster=self.cluster,
-            taken_at=self.environment.timestamp(),
-            nonce=self.environment.nonce(),
-            clock=self.environment.clock,
-            clock_limit=self.policy.clock_skew_seconds,
-            here=self.here,
-            slow_node_seconds=slow_node_seconds,
-            on_busy=self.waits.note_busy,
-        )
-
         def ask(names: Sequence[str], question: cluster.FactsScript) -> follow_up_poll.Readings:
             return self.read_nodes(question, [node for node in self.nodes if node.name in names])
 
-        raw = replace(follow_up_poll.with_sections(raw, deferred, ask), advice_sections=for_advice)
-        facts = cluster.assemble(raw)
+        def read() -> tuple[RawFacts, ClusterFacts]:
+            raw = cluster.poll_nodes(
+                self.entries,
+                facts_script,
+                on_all,
+                cluster=self.cluster,
+                taken_at=self.environment.timestamp(),
+                nonce=self.environment.nonce(),
+                clock=self.environment.clock,
+                clock_limit=self.policy.clock_skew_seconds,
+                here=self.here,
+                slow_node_seconds=slow_node_seconds,
+                on_busy=self.waits.note_busy,
+            )
+            raw = replace(follow_up_poll.with_sections(raw, deferred, ask), advice_sections=for_advice)
+            return raw, cluster.assemble(raw)
+
+        raw, facts = read()
+        # The model is imported only now, so that its import does not delay the poll.
+        from pvefleet.model.authority import views_are_from_different_moments
+
+        if views_are_from_different_moments(facts):
+            raw, facts = read()
         completed = follow_up_poll.with_missing_configs(raw, facts, lambda name, question: ask([name], question)[0])
         completed = follow_up_poll.with_advice_sections(completed, facts, ask)
         completed = follow_up_poll.with_black_boxes(completed, facts, ask)

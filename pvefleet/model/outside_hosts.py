@@ -15,7 +15,7 @@ from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.membership import in_no_cluster, membership, newest_corosync_conf, own_conf, was_removed
+from pvefleet.model.membership import in_no_cluster, newest_corosync_conf, own_conf, was_removed
 from pvefleet.model.standing import Standing
 
 STANDING_DESCRIPTIONS = {
@@ -70,16 +70,3 @@ def without_outside_disks(facts: ClusterFacts, keep: Collection[str] = ()) -> Cl
     hidden = hosts_outside_cluster(facts).keys() - set(keep)
     nodes = [node.without(ZFS, SNAPSHOT_SIZES, VOLUMES) if node.name in hidden else node for node in facts.nodes]
     return replace(facts, nodes=tuple(nodes)) if hidden else facts
-
-
-@cached_per_facts
-def nodes_by_authority(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
-    """Return the responding members, the most reliable copy of /etc/pve first: by partition, then those in none.
-
-    If no host is in a cluster, all responding hosts are returned.
-    """
-    members = membership(facts)
-    outside = hosts_outside_cluster(facts) if members.peers else {}
-    rank = {name: number for number, part in enumerate(members.partitions) for name in part.viewers}
-    nodes = (node for node in facts.responding_nodes if node.name not in outside)
-    return tuple(sorted(nodes, key=lambda node: rank.get(node.name, len(rank))))

@@ -13,10 +13,10 @@ from typing import NamedTuple, cast
 
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import Seen
+from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import cluster_nodes, lacks_pmxcfs, membership, quorate_nodes
 from pvefleet.model.names import node_names
-from pvefleet.model.outside_hosts import nodes_by_authority
 
 
 class Place(NamedTuple):

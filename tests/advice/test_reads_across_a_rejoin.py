@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from tests.advice.clusters import Cluster, Layout
-from tests.support.known_faults import known_fault
 
 
 @pytest.fixture
@@ -27,13 +26,11 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     return cluster
 
 
-@known_fault("views from different moments count as a partition")
 def test_status_reports_no_split_brain(cluster: Cluster) -> None:
     _, lines = cluster.screen("pvefleet cluster.status")
     assert "split" not in " ".join(lines), "\n".join(lines)
 
 
-@known_fault("views from different moments count as a partition")
 def test_a_start_is_not_refused_for_a_network_fault(cluster: Cluster) -> None:
     _, lines = cluster.screen("pvefleet guest.start 100 --plan")
     assert "not in the quorate partition" not in " ".join(lines), "\n".join(lines)

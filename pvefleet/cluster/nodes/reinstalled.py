@@ -15,9 +15,10 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.findings.config import NODE_WITHOUT_CLUSTER
 from pvefleet.findings.joining import NODE_REINSTALLED
+from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import Membership
-from pvefleet.model.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster, nodes_by_authority
+from pvefleet.model.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster
 from pvefleet.model.ownership import reported_on
 from pvefleet.model.standing import Standing
 
