@@ -15,6 +15,7 @@ from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES, RULE_CHANGES_NEE
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.pve.ha import HA, HaFiles, HaUnits, Watchdog
+from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import Membership, in_no_cluster, membership
 from pvefleet.model.names import NodeNames, node_names
@@ -155,7 +156,7 @@ def build_ha_model(facts: ClusterFacts) -> HaModel:
     """Return the cluster-wide HA model. It is empty if the HA files could not be read on any node."""
     names = node_names(facts)
     members = membership(facts)
-    source = _source_node(facts, members)
+    source = next((node for node in nodes_by_authority(facts) if _ha_files(node) is not None), None)
     files = _ha_files(source)
     manager = _manager_status(files, names)
     resources = files.resources.or_none if files else None
@@ -201,16 +202,6 @@ def ha_model_for_forecast(facts: ClusterFacts) -> HaModel:
     # A CRM without resources stops updating its status.
     states = ha.node_states if ha.services else {}
     return replace(ha, manager_age=0.0, node_states={peer.name: states.get(peer.name, "online") for peer in peers})
-
-
-def _source_node(facts: ClusterFacts, members: Membership) -> NodeFacts | None:
-    """Return the first node on which the HA files were read, preferring the quorate partition."""
-    ranked = [name for part in members.partitions for name in part.viewers]
-    by_name = {node.name: node for node in facts.responding_nodes}
-    ordered = [by_name[name] for name in ranked] + [
-        node for node in facts.responding_nodes if node.name not in set(ranked)
-    ]
-    return next((node for node in ordered if _ha_files(node) is not None), None)
 
 
 def _ha_files(node: NodeFacts | None) -> HaFiles | None:

@@ -18,6 +18,7 @@ from pvefleet.facts.guests.replication import REPLICATION, HeldSnapshot, JobsFil
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
+from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import Membership, membership
 from pvefleet.model.names import NodeNames, node_names
@@ -146,7 +147,7 @@ def replication_view(facts: ClusterFacts) -> ReplicationView:
     """Return the view of replication. It has no jobs if no copy of replication.cfg was read."""
     names = node_names(facts)
     members = membership(facts)
-    ordered = _nodes_by_authority(facts, members)
+    ordered = nodes_by_authority(facts)
     authority = next((node for node in ordered if node[REPLICATION].jobs.or_none), None)
     file = authority[REPLICATION].jobs.or_none if authority else None
     jobs = tuple(_renamed(job, names) for job in file.jobs) if file else ()
@@ -177,12 +178,6 @@ def effective_target(view: ReplicationView, job: ReplicationJob) -> str:
     replication.cfg names the guest's current node as the target, and not the node that will be overwritten.
     """
     return job.source if job.source and job.target == view.node_of(job.guest) else job.target
-
-
-def _nodes_by_authority(facts: ClusterFacts, members: Membership) -> tuple[NodeFacts, ...]:
-    """Return the responding nodes in order of authority, with the quorate partition first."""
-    rank = {name: number for number, part in enumerate(members.partitions) for name in part.viewers}
-    return tuple(sorted(facts.responding_nodes, key=lambda node: rank.get(node.name, len(rank))))
 
 
 def _renamed(job: ReplicationJob, names: NodeNames) -> ReplicationJob:
