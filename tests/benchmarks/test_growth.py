@@ -15,7 +15,7 @@ from benchmarks.growth_cluster import GrowthCluster, forget_cached_results, unch
 from fabfile import ns
 from pvefleet.findings.guests import STALE_GUEST_LOCK
 from pvefleet.migration import plan as migration_plan
-from pvefleet.recovery.guest_restore import checks as restore_checks
+from pvefleet.model import ownership
 from pvefleet.views.console import console
 from pvefleet.views.findings import print_findings
 from tests.support.operation_count import count_operations, count_product_lines
@@ -60,11 +60,10 @@ def test_no_line_of_the_product_runs_more_often_than_the_guests_explain(cluster_
 
 def test_a_restore_plan_compares_the_guest_lists_of_the_nodes_only_once(cluster_of) -> None:
     """The line count does not show the cost of comparing two dictionaries."""
-    counts = count_product_lines(partial(cluster_of(unchanged, 50).run, "guest.restore @tag-stopped --plan"))
-    source = inspect.getsourcelines(restore_checks)[0]
-    (comparison,) = (number for number, line in enumerate(source, 1) if "first, *others =" in line)
+    with patch.object(ownership, "_agreed_owners", wraps=ownership._agreed_owners) as spy:
+        cluster_of(unchanged, 50).run("guest.restore @tag-stopped --plan")
 
-    assert counts[restore_checks.__name__, comparison] == 1
+    assert spy.call_count == 1
 
 
 def test_a_migration_plan_places_the_guests_only_once(cluster_of) -> None:
