@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+import time
 from collections.abc import Callable, Generator, Iterator
 from functools import wraps
 from pathlib import Path
@@ -19,8 +20,12 @@ from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import PvefleetError
 from pvefleet.views import json_output, present
 
-_VARYING = re.compile(r"/pytest-\d+(/popen-gw\d+)?/[^/\s]+|\b\d{8}-\d{6}-[0-9a-f]{4}\b|(?<=\"seconds\": )[\d.e-]+")
-"""A test's directory, a run's ID, and a measured duration."""
+_TODAY = time.strftime("%Y-?%m-?%d", time.gmtime())
+_VARYING = re.compile(
+    rf"/pytest-\d+(/popen-gw\d+)?/[^/\s]+|\d{{8}}-\d{{6}}-[0-9a-f]{{4}}|{_TODAY}[T ]?[\d:]{{6,8}}"
+    r'|(?<="seconds": )[\d.e-]+'
+)
+"""A test's directory, a run's ID, a time from the real clock, and a measured duration."""
 _MAX_CHARACTERS = 2_000_000
 """The rest of a test's results is stored as a digest, because some tests print thousands of guests."""
 
@@ -43,7 +48,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(patch.undo)
 
 
-@pytest.hookimpl(wrapper=True)
+# As the innermost wrapper, this does not record the screens that the rules for advice print afterwards.
+@pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     _results.clear()
     try:
