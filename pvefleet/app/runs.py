@@ -122,7 +122,8 @@ def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
             report, journal_copies.is_active_locally(context.runs_dir, known_run.header.id), notes
         )
     fields = {name: getattr(report, name) for name in RunReport.__dataclass_fields__}
-    return ShownRun(**fields | {"notes": tuple(notes)})
+    fields["notes"] = tuple(notes)
+    return ShownRun(**fields)
 
 
 def _annotate_unfinished(report: RunReport, alive: bool | None, notes: list[str]) -> tuple[RunReport, list[str]]:

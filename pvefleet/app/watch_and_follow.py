@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from enum import IntEnum
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from pvefleet.app.registry import view_of
 from pvefleet.core.errors import ExitCode, Undelivered, UsageError
@@ -21,7 +21,12 @@ _CHECK_INTERVAL = 0.5
 """Seconds between checks of the terminal size and of whether the output still has a reader."""
 
 
-def watch_report(report: Callable[[], Any], seconds: str, fleet: Fleet, *, output: Output) -> IntEnum:
+class _Report(Protocol):
+    @property
+    def exit_code(self) -> IntEnum: ...
+
+
+def watch_report(report: Callable[[], _Report], seconds: str, fleet: Fleet, *, output: Output) -> IntEnum:
     """Show a new report every *seconds*, and return the exit code of the last one."""
     try:
         interval = float(seconds)
@@ -72,7 +77,7 @@ def _wait(seconds: float, environment: Environment, *, until: Callable[[], bool]
     return True
 
 
-def stream_reports(reports: Iterator[Any], fleet: Fleet, *, output: Output, run_to_end: bool = False) -> IntEnum:
+def stream_reports(reports: Iterator[_Report], fleet: Fleet, *, output: Output, run_to_end: bool = False) -> IntEnum:
     """Print each report as it arrives, and return the exit code of the last one, or 0 after an interrupt.
 
     Set *run_to_end* if producing the reports maintains a state in the cluster. The stream then continues even if the

@@ -34,4 +34,5 @@ def with_installed_objectives(policy: Policy, path: Path = Path(OBJECTIVES_FILE)
         }
     except (OSError, ValueError, AttributeError):
         return policy
-    return replace(policy, **(installed | objectives_of(policy)))
+    installed |= objectives_of(policy)
+    return replace(policy, **installed)

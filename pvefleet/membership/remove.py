@@ -218,14 +218,14 @@ class RemoveNode(Procedure[RemovePremise]):
             steps.append(self._delnode_step(leaving, premise, others=self.nodes[index + 1 :]))
         first, in_maintenance = premise.leaving[0], premise.in_maintenance
         steps += [*incoming_job_steps(first, premise.incoming_jobs), self._cleanup_step(premise.leaving)]
-        before = (
+        drain = (
             drain_for_removal_steps(first, premise.emptied, premise.jobs, in_maintenance=in_maintenance)
             if premise.emptied
             else ()
         )
         # Verify the guests while they can still be moved back to the node, and again after the node is removed.
         promises = premise.emptied.promises if premise.emptied else ()
-        before = (*before, *guest_state.verification_step(promises, id=f"verify/{first.node}"))
+        before = (*drain, *guest_state.verification_step(promises, id=f"verify/{first.node}"))
         removing = self._with_qdevice_steps(steps, premise) if premise.device else steps
         yield Lane((*before, *removing, *guest_state.verification_step(promises)))
 
