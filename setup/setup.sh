@@ -37,11 +37,11 @@ missing_lab_packages() {
   done | sort -u
 }
 
-# Print the path of the first interpreter that is new enough and satisfies the Python expression $1. The distribution's
-# interpreter comes first: a locally compiled one, as from pyenv, is not optimized and takes about 50% longer.
+# Print the path of the first interpreter that is new enough and satisfies the Python expression $1. After the latest
+# release comes the distribution's: a locally compiled one, as from pyenv, is not optimized and takes about 50% longer.
 find_python() {
   local candidate
-  for candidate in ${PYTHON:-/usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11}; do
+  for candidate in ${PYTHON:-python3.15 /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11}; do
     "$candidate" - "$1" 2>/dev/null <<'PY' && return
 import importlib.util, sys
 if sys.version_info < (3, 11) or not eval(sys.argv[1]):

@@ -117,6 +117,20 @@ def test_bundle_has_the_same_output_and_exit_code_as_fab_in_a_checkout(bundle: P
     assert (out + err).split() == (fab_result.stdout + fab_result.stderr).replace("fab ", f"python3 {bundle} ").split()
 
 
+def test_bundle_and_its_libraries_run_on_the_oldest_python(bundle: Path) -> None:
+    """The build takes its libraries from this environment, whose Python is newer than that of Proxmox VE 8."""
+    python = "/usr/bin/python3.11"
+    if not Path(python).exists():
+        pytest.skip(f"{python} is not installed")
+    libraries = "cattrs, jinja2, markdown_it, tomlkit, urllib3, yaml"
+
+    assert (
+        run_bundle(bundle, python=python, code=f"import sys; sys.path.append('{bundle}'); import {libraries}")[0] == 0
+    )
+    status = ("cluster.status", "--replay", str(RECORDING))
+    assert run_bundle(bundle, *status, python=python) == run_bundle(bundle, *status)
+
+
 def test_bundle_help_lists_its_options_and_tasks_but_not_demo_or_lab(bundle: Path) -> None:
     code, out, err = run_bundle(bundle, "--help")
     assert (code, err) == (0, "")

@@ -136,6 +136,13 @@ def test_setup_prefers_the_system_python_if_it_is_new_enough_and_has_venv(
     assert f"creating .venv with Python {used}\n" in host.setup(root=False).stdout
 
 
+def test_setup_prefers_the_latest_python_to_that_of_the_system(host: Host) -> None:
+    host.has(*LAB_TOOLS)
+    host.python("3.15.1", name="python3.15")
+    host.python("3.11.2", name=SYSTEM_PYTHON)
+    assert "creating .venv with Python 3.15.1\n" in host.setup(root=False).stdout
+
+
 def test_setup_on_macos_needs_no_gnu_tools_and_no_lab_packages(host: Host) -> None:
     (host.directory / "bin/sha256sum").unlink()
     host.has("cksum")

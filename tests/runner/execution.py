@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory, TemporaryFile
 from typing import Any
 
 from tests.runner.results import DIRECTORY, Result, tested_commit
-from tests.runner.suites import LOWEST_VENV, Shard, Suite
+from tests.runner.suites import LOWEST_PYTHONS, LOWEST_VENV, Shard, Suite
 
 # Linux divides processor time among sessions first, and each lab node is a session. The background process therefore
 # needs a session of its own with the lowest weight, as well as the idle policy.
@@ -60,7 +60,8 @@ def _run_shard(shard: Shard) -> None:
     print(f"\n=== {shard.name}", flush=True)
     commit, start, python = tested_commit(), time.monotonic(), sys.executable
     if shard.suite.lowest:
-        if subprocess.run(["setup/setup.sh", LOWEST_VENV, "requirements-lowest.lock"], check=False).returncode:
+        setup = ["setup/setup.sh", LOWEST_VENV, "requirements-lowest.lock"]
+        if subprocess.run(setup, env=os.environ | {"PYTHON": LOWEST_PYTHONS}, check=False).returncode:
             return
         python = f"{LOWEST_VENV}/bin/python"
     code, tests = _run_pytest(python, shard.suite.name, shard.arguments, only=shard.only)

@@ -11,6 +11,8 @@ from random import Random
 DURATIONS = Path("tests/runner/durations")
 LABS = os.environ.get("LABS", "2")
 LOWEST_VENV = ".venv-lowest"
+LOWEST_PYTHONS = "/usr/bin/python3.11 python3.11 python3.12 python3.13 python3"
+"""The candidates for that environment. Proxmox VE 8 has Python 3.11, and the oldest libraries lack newer wheels."""
 _NOT_WITH_OLD_LIBRARIES = tuple(
     f"--ignore=tests/{path}" for path in ("architecture", "docs", "released/test_offered.py")
 )
