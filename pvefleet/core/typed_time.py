@@ -100,6 +100,9 @@ def _moments(parts: dict[str, str], now: float, default_zone: tzinfo | None, *, 
     name = parts.get("zone", "")
     hour, colon, rest = parts.get("clock", "0").partition(":")
     clock = time.fromisoformat(hour.zfill(2) + colon + rest + parts.get("offset", ""))
+    if hour.startswith("24"):
+        # From Python 3.14, fromisoformat reads the end of a day as its start.
+        return []
     zone = clock.tzinfo or default_zone
     if name:
         zone = UTC if name in _UTC_NAMES else None
