@@ -258,7 +258,8 @@ def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]
         needed_on = frozenset(node for resource in users for node in resource.other_nodes)
         enabled_on = frozenset(names.in_inventory(node) for node in storage.nodes) or needed_on
         if left_out := needed_on - enabled_on:
-            nodes = [*storage.nodes, *map(names.in_cluster, sorted(left_out))]
+            nodes = [*storage.nodes, *(node.pve_name for node in facts.nodes if node.name in left_out)]
+            nodes += sorted(left_out.difference(names.cluster_names))
             fix = (
                 manual_step(
                     "exclude them with a strict node affinity rule", condition="If those nodes cannot reach the storage"
