@@ -19,6 +19,7 @@ from lab import cgroups, host, processes, rootfs
 from lab.control import Client
 from lab.errors import LabError
 from lab.launch import Listeners, Sandbox, launch, open_listeners
+from lab.pidfd import open_pidfd
 from lab.program import LAB_PROGRAM
 from lab.spec import LINKS, LabSpec
 from lab.state import StateDir
@@ -30,7 +31,7 @@ _DOWN_SECONDS = 15.0
 def _exit_waiter(pid: int, stack: contextlib.ExitStack) -> Callable[[float], object]:
     """Return a function that waits, with a timeout in seconds, until the process that now has this PID exits."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = open_pidfd(pid)
     except ProcessLookupError:
         return lambda _seconds: None
     stack.callback(os.close, descriptor)

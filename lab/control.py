@@ -23,6 +23,7 @@ from typing import Any
 
 from lab.errors import LabError
 from lab.node import ENVIRONMENT
+from lab.pidfd import open_pidfd
 from lab.program import LAB_PROGRAM
 
 _MAX_LINE_BYTES = 4 << 20
@@ -111,7 +112,7 @@ class Server:
 
 def _exited_before_disconnect(child: subprocess.Popen[bytes], connection: socket.socket) -> bool:
     """Wait until the child exits (return True) or the client disconnects (return False)."""
-    pidfd = os.pidfd_open(child.pid)
+    pidfd = open_pidfd(child.pid)
     try:
         with selectors.DefaultSelector() as selector:
             selector.register(pidfd, selectors.EVENT_READ)

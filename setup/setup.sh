@@ -43,10 +43,10 @@ find_python() {
   local candidate
   for candidate in ${PYTHON:-python3.15 /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11}; do
     "$candidate" - "$1" 2>/dev/null <<'PY' && return
-import importlib.util, sys
+import importlib.util, os, sys
 if sys.version_info < (3, 11) or not eval(sys.argv[1]):
     sys.exit(1)
-print(sys.executable)
+print(os.path.realpath(sys.executable))
 PY
   done
   return 1

@@ -19,6 +19,7 @@ from pathlib import Path
 from select import select
 from typing import Any
 
+from lab.pidfd import open_pidfd
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -123,7 +124,7 @@ def _serve() -> list[str]:
 
 
 def _wait_for_child(child: int, seconds: float) -> dict[str, object]:
-    pidfd = os.pidfd_open(child)
+    pidfd = open_pidfd(child)
     timed_out = not select([pidfd], [], [], seconds)[0]
     os.close(pidfd)
     if timed_out:

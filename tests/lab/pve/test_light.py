@@ -6,10 +6,10 @@ They cover the common uses, and load the real module when a caller needs more.
 from __future__ import annotations
 
 import subprocess
-import sys
 from pathlib import Path
 
 import lab
+from tests.support.node_python import NODE_PYTHON
 
 _PROGRAM = """\
 from __future__ import annotations
@@ -73,4 +73,4 @@ assert type(sys.modules["typing"]).__name__ == "module"
 def test_lightweight_stdlib_modules_support_dataclasses_and_load_real_ones_on_demand() -> None:
     """The program starts without the `site` module, as the emulated commands do."""
     repo_root = Path(lab.__file__).resolve().parent.parent
-    subprocess.run([sys.executable, "-ISB", "-c", _PROGRAM, str(repo_root)], check=True)
+    subprocess.run([NODE_PYTHON, "-ISB", "-c", _PROGRAM, str(repo_root)], check=True)
