@@ -240,10 +240,12 @@ class _MigrationProcedure(Procedure[Premise]):
         pve_names = node_names(facts).cluster_names
         names = {recovery.source: pve_names[recovery.source] for recovery in plan.from_replicas}
         orders: dict[str, move_request.Premise] = {}
+        moved_along: set[str] = set()
         for order in (request.premise(facts) for request in _orders(plan)):
             # One request moves all guests that a rule keeps together.
-            if not any(order.sid in other.along for other in orders.values()):
+            if order.sid not in moved_along:
                 orders[order.sid] = order
+                moved_along.update(order.along)
         ha_orders = tuple(orders.values())
         if not self.to:
             takers = {migration.target: pve_names[migration.target] for migration in plan.migrations}
