@@ -57,10 +57,10 @@ def test_a_guest_that_is_moved_by_hand_passes_through_every_stage(start: Start) 
 
     move_by_hand(operator)
     assert stages(operator) == {100: ("pve02", Stage.MOVED)}
-    assert operator.type(STATUS) == "fab guest.start 100"
+    assert operator.type(STATUS) == "fab replication.disable 100-0"
+    assert operator.type("fab replication.disable 100-0") == operator.type(STATUS) == "fab guest.start 100"
 
-    assert operator.type("fab guest.start 100") == "fab replication.disable 100-0"
-    assert operator.type("fab replication.disable 100-0") == STATUS
+    operator.type("fab guest.start 100")
     assert stages(operator) == {100: ("pve02", Stage.RUNNING)}
 
     bring_back_pve02(operator.stage)
