@@ -16,7 +16,7 @@ from itertools import count
 from shlex import quote
 from typing import ClassVar
 
-from pvefleet.cluster.replicas.model import ReplicationView, effective_target, has_no_zfs
+from pvefleet.cluster.replicas.model import ReplicationView, effective_target, has_no_zfs, replication_view
 from pvefleet.cluster.replicas.target_only import (
     Pool,
     describe_writes,
@@ -26,6 +26,7 @@ from pvefleet.cluster.replicas.target_only import (
     target_only_data_in_pools,
     unavailable_for_guest,
 )
+from pvefleet.cluster.replicas.unsalvaged import job_to
 from pvefleet.cluster.replicas.volumes import dataset_of, refers_to
 from pvefleet.cluster.unreplicated import displaced_guests
 from pvefleet.cluster.verdict import MET, Verdict, is_blocked, unmet
@@ -204,6 +205,11 @@ def _command(node: str, selector: str) -> str:
     return salvage_command(node) + _guests_option(selector)
 
 
+def _disabled_jobs_to(facts: ClusterFacts, node: str, vmids: Collection[int]) -> list[str]:
+    jobs = (job_to(replication_view(facts), vmid, node) for vmid in sorted(vmids))
+    return [job.id for job in jobs if job and job.disabled]
+
+
 def _guests_option(selector: str) -> str:
     return "" if selector == ALL_GUESTS else f" --guests {quote(selector)}"
 
@@ -377,16 +383,19 @@ class Salvage(Procedure[Premise]):
         if outcome.applied:
             yield from _where_to_find(self.node, outcome.premise.volumes)
         if outcome.done:
-            yield self._after_salvage(outcome.observe(rescue.READS) if outcome.observe else None)
+            facts = outcome.observe(rescue.READS) if outcome.observe else None
+            yield self._after_salvage(facts, {volume.vmid for volume in outcome.premise.volumes})
         elif outcome.failed:
             yield suggest(_command(self.node, self.guests))
 
-    def _after_salvage(self, facts: ClusterFacts | None) -> NextStep:
-        """Suggest the next command of the rescue, unless that is this salvage again."""
+    def _after_salvage(self, facts: ClusterFacts | None, salvaged: Collection[int] = ()) -> NextStep:
+        """Suggest the next command of the rescue, or else a job that can replicate a *salvaged* guest again."""
         command = rescue.next_command(rescue.moved_guests(facts, self.node)) if facts else ""
-        if command in ("", _command(self.node, self.guests)):
-            return suggest(f"{PROGRAM} replication.status{_guests_option(self.guests)}")
-        return suggest(command)
+        if command not in ("", _command(self.node, self.guests)):
+            return suggest(command)
+        if facts and not command and (jobs := _disabled_jobs_to(facts, self.node, salvaged)):
+            return suggest(f"{PROGRAM} replication.enable {jobs[0]}")
+        return suggest(f"{PROGRAM} replication.status{_guests_option(self.guests)}")
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Name the guests that are skipped, and the volumes that may only have been read."""

@@ -22,6 +22,21 @@ def rescue_and_boot_the_node(directory: Path, name: str) -> DeadNode:
     return site
 
 
+def test_a_newer_replica_on_a_third_node_is_salvaged_and_replicated_again_while_the_node_is_down(
+    tmp_path: Path,
+) -> None:
+    site = DeadNode(tmp_path, SETUPS["replicas-ha"])
+    site.rescue()
+
+    typed = [command.partition(" ")[2] for command in site.repair_node().commands]
+
+    assert [command for command in typed if "105-1" in command or "salvage" in command] == [
+        "replication.disable 105-1",
+        "guest.salvage --node pve02 --guests 105",
+        "replication.enable 105-1",
+    ]
+
+
 def assert_healthy_with_the_old_data(site: DeadNode) -> None:
     exit_code, lines = site.screen(STATUS)
     assert exit_code == ExitCode.OK, "\n".join(lines)

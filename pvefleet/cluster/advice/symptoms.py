@@ -39,10 +39,13 @@ def is_symptom(finding: Finding) -> bool:
     return finding.code in _SYMPTOMS and kind_by_code(finding.code).has_generic_fix(finding)
 
 
-def _refers_to_ha_status(finding: Finding) -> bool:
-    """Check that *finding* is about a dead node and only advises reading the HA findings first."""
-    first_task = next((step.task for step in finding.advice if step.command), "")
-    return finding.code == node.NODE_DOWN and first_task == "ha.status"
+def _first_task(finding: Finding) -> str:
+    return next((step.task for step in finding.advice if step.command), "")
+
+
+def _is_dead_node_with(finding: Finding, task: str) -> bool:
+    """Check that *finding* is about a dead node, and that its fix begins with the report *task*."""
+    return finding.code == node.NODE_DOWN and _first_task(finding) == task
 
 
 def causes_first(findings: Sequence[Finding]) -> list[Finding]:
@@ -51,16 +54,18 @@ def causes_first(findings: Sequence[Finding]) -> list[Finding]:
     A fix that protects data comes first, because any other fix may be refused or may take long.
     A symptom gives way to a finding with a cause that has the same severity or the same subject.
     A dead node that is left to HA gives way to a critical HA finding, which says why its guests are still down.
+    A dead node that only awaits its repair gives way to a salvage on another node, which lets replication continue.
     The steps that are done are left out.
     """
     problems = [finding for finding in findings if finding.severity is not Severity.INFO]
     is_ha_stuck = any(finding.code.startswith(_CRITICAL_HA_PREFIX) for finding in problems)
-    left_to_ha = [finding for finding in problems if is_ha_stuck and _refers_to_ha_status(finding)]
+    left_to_ha = [finding for finding in problems if is_ha_stuck and _is_dead_node_with(finding, "ha.status")]
     causes = [finding for finding in problems if not is_symptom(finding) and finding not in left_to_ha]
     severities, subjects = {cause.severity for cause in causes}, {cause.subject for cause in causes}
     # A held guest may wait for a decision, which must not keep another guest off.
     has_start = any(finding.code == held_guests.START_OWED for finding in problems)
     of_holds = {finding.advice for finding in problems if has_start and finding.code == held_guests.GUESTS_HELD}
+    can_salvage = any(_first_task(finding) == "guest.salvage" for finding in problems)
     is_diverging = any(finding.code in _ALREADY_DIVERGING for finding in problems)
 
     def position(finding: Finding) -> int:
@@ -70,7 +75,7 @@ def causes_first(findings: Sequence[Finding]) -> list[Finding]:
             return -1
         if finding in left_to_ha:
             return 2
-        if finding.advice in of_holds:
+        if finding.advice in of_holds or (can_salvage and _is_dead_node_with(finding, "node.why")):
             return 1
         return int(is_symptom(finding) and (finding.severity in severities or finding.subject in subjects))
 
