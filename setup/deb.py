@@ -154,7 +154,7 @@ def _copyright(year: int) -> str:
 def _gzip(data: bytes) -> bytes:
     """Compress *data* without a timestamp. Unlike gzip.compress, GzipFile writes the same header on every system."""
     out = io.BytesIO()
-    with gzip.GzipFile(fileobj=out, mode="wb", mtime=0) as file:
+    with gzip.GzipFile(fileobj=out, mode="wb", compresslevel=9, mtime=0) as file:
         file.write(data)
     return out.getvalue()
 
