@@ -131,7 +131,9 @@ def test_the_command_survives_a_lost_connection_and_its_input_is_in_no_argument_
 def test_an_unfinished_line_is_passed_on_while_the_command_runs(tmp_path: Path) -> None:
     argv = with_hidden_input(("sh", "-c", "printf 'waiting for quorum...'; until [ -e go ]; do sleep 0.05; done"))
     log = tmp_path / "log"
-    with log.open("wb") as out, subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=out, cwd=tmp_path):
+    # As on a node, python3 is that of the distribution.
+    node = {"PATH": "/usr/bin:/bin"}
+    with log.open("wb") as out, subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=out, cwd=tmp_path, env=node):
         try:
             wait_until(lambda: log.read_text() == "waiting for quorum...")
         finally:

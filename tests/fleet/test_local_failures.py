@@ -42,7 +42,7 @@ def raising(error: BaseException) -> Callable[..., NoReturn]:
 @pytest.fixture
 def without_linux_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     for module, name in ((os, "pidfd_open"), (os, "waitid"), (socket, "TCP_KEEPIDLE"), (socket, "TCP_USER_TIMEOUT")):
-        monkeypatch.delattr(module, name)
+        monkeypatch.delattr(module, name, raising=False)
 
 
 @pytest.mark.usefixtures("without_linux_calls")
