@@ -9,10 +9,11 @@ from tests.walk.history import play
 @pytest.mark.parametrize(
     "seed",
     [
+        15,
         58,
         107,
         115,
-        *(pytest.param(seed, marks=known_fault("the status is OK with a guest down")) for seed in (15, 97, 141)),
+        *(pytest.param(seed, marks=known_fault("the status is OK with a guest down")) for seed in (97, 141)),
         *(pytest.param(seed, marks=known_fault("the advice ends before the goal")) for seed in (13, 110)),
         pytest.param(102, marks=known_fault("the status and run.show advise each other")),
     ],
