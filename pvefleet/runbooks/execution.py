@@ -172,7 +172,7 @@ class RunbookExecutor:
         started, marked_done = Phase.INTENT in phases, self._confirmed(step, "done")
         known = bool(marked_done or commands_done or Phase.STUCK in phases or (started and step.human))
         interrupted = step.id in step_history(entries).acted
-        # The runs of a command show whether it has acted. A native command has no ID, nor has one of release 0.5.
+        # The runs of a command show whether it has acted. Only a command with an ID has runs.
         traceable = bool(step.pvefleet) and all(entry.why for entry in entries if entry.phase == Phase.INTENT)
         has_run = started and commands_done < len(step.pvefleet) and self.io.has_run(step, commands_done)
         has_acted = known or has_run is True or (interrupted and not traceable)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,8 +11,9 @@ import pytest
 from pvefleet.engine import planning
 from pvefleet.engine.procedure import Procedure
 from pvefleet.facts.cluster import assemble
+from pvefleet.facts.replay import recording
 from pvefleet.facts.section import Section
-from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, POOLS_OF_PAUSED_VMS
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.guest_power.procedures import StartGuests, StopGuests
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.migration.migrate_and_failback import Migrate
@@ -65,11 +67,19 @@ def test_the_status_reports_a_stopped_pool_although_no_vm_has_paused(transcript:
     assert finding.advice[-1].command.endswith(" runbook.show thin-pool-full --set node=pve01 --set pool=pve/data")
 
 
-def test_an_older_recording_keeps_the_pool_of_its_follow_up_poll() -> None:
+@pytest.mark.parametrize(("nodes_read", "codes"), [(0, []), (1, ["DSK-E-0011", "OUT-W-0003"])])
+def test_an_older_recording_keeps_the_pool_of_its_follow_up_poll(
+    nodes_read: int, codes: list[str], tmp_path: Path
+) -> None:
     raw = default_installation("thin-data-full").poll(*STATUS_SECTIONS)
-    older = replace(raw, sections=raw.sections - {MAPPED_DEVICES} | {POOLS_OF_PAUSED_VMS})
+    for outcome in raw.outcomes[nodes_read:]:
+        del outcome.value.answers.by_name["dm-status"]
+    older = replace(raw, sections=raw.sections - {MAPPED_DEVICES} | {Section("pools-of-paused-vms", ())})
+    recording.save(older, tmp_path / "older")
 
-    assert [finding.code for finding in status_report(assemble(older)).findings] == ["DSK-E-0011"]
+    replayed = assemble(recording.load(tmp_path / "older", frozenset(STATUS_SECTIONS)))
+
+    assert [finding.code for finding in status_report(replayed).findings] == codes
 
 
 @pytest.mark.parametrize("transcript", STOPPED)

@@ -13,6 +13,7 @@ from fabfile import ns as from_a_workstation
 from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine.state_machine import Phase
+from pvefleet.facts.replay.older_outputs import POOLS_OF_PAUSED_VMS
 from pvefleet.facts.section import all_sections
 from pvefleet.findings.catalogue import CATALOGUE
 from tests.parsers.cases import valid_cases
@@ -41,7 +42,7 @@ def names() -> Iterator[str]:
 def stored_names() -> Iterator[str]:
     """Yield the names that recordings and journals can contain. The stored fixtures do not have all of them."""
     yield from (f"procedure {name}" for name in PROCEDURES)
-    yield from (f"section {name}" for name in all_sections().values())
+    yield from (f"section {name}" for name in (*all_sections(), POOLS_OF_PAUSED_VMS))
     yield from (f"state of a run {name}" for name in RunState)
     yield from (f"phase of a step {name}" for name in Phase)
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pvefleet.cluster.replicas.model import replication_view
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, POOLS_OF_PAUSED_VMS, ThinPool
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, ThinPool
 from pvefleet.findings.disks import THIN_POOL_FAILED, THIN_POOL_FULL, THIN_POOL_NEARLY_FULL
 from pvefleet.findings.kind import Kind
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -57,7 +57,7 @@ class PoolFault:
 
 def pool_faults(node: NodeFacts) -> Iterator[PoolFault]:
     """Yield the fault of each thin pool of *node* that has one; none if MAPPED_DEVICES was not read."""
-    seen = node.get(POOLS_OF_PAUSED_VMS) or node.get(MAPPED_DEVICES)
+    seen = node.get(MAPPED_DEVICES)
     for pool in seen.value.thin_pools if seen and seen.or_none else ():
         if fault := _fault(pool):
             yield PoolFault(node.name, pool, *fault)

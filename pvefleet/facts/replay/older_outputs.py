@@ -4,13 +4,29 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Collection
 from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
+from pvefleet.facts.guests.pending_imports import IMPORT_COMMANDS
+from pvefleet.facts.pve.ssh_journal import REASON
+
+POOLS_OF_PAUSED_VMS = "pools-of-paused-vms"
 _PVESM_ROW = re.compile(r"(?m)^((\S+?):\S+) +(\S+) +backup +(?:~?(\d+)|-) +(\d+) *$")
 _TIME_IN_VOLID = re.compile(r"(?:/vzdump-|:backup/)(qemu|lxc|vm|ct)[-/]\d+[-/]([-\d_T:]{19})(Z$|\.)")
 _END_OF_SCRIPT = "\n@probe 0 script\n"
+
+
+def current_sections(names: Collection[str], sources: Collection[str]) -> set[str]:
+    """Return today's names of the sections *names*, of a recording that has answers for the *sources*.
+
+    Earlier releases read the device mapper in a section of its own, and only if an I/O error had paused a VM.
+    """
+    current = set(names) - {POOLS_OF_PAUSED_VMS}
+    if POOLS_OF_PAUSED_VMS in names and "dm-status" in sources:
+        current.add("device-mapper")
+    return current
 
 
 def current_form(source: str, output: bytes) -> bytes:
@@ -78,12 +94,37 @@ def _addresses(text: str) -> str:
     return f"{row.sub('', text)}{json.dumps([{'addr_info': addresses}])}\n"
 
 
+def _datasets(text: str) -> str:
+    """The first releases did not list the encryption, the key status and the reservation."""
+    rows = (line.split("\t") for line in text.splitlines())
+    return "".join("\t".join([*row, *["-"] * (10 - len(row))] if len(row) >= 7 else row) + "\n" for row in rows)
+
+
+def _pending_imports(text: str) -> str:
+    """Up to 0.6.0, the output had every process of pvesm and zfs. Their arguments can contain a password."""
+    return re.sub(rf"(?m)^(?!.*(?:{'|'.join(IMPORT_COMMANDS)}) ).+\n?", "", text)
+
+
+def _ssh_journal(text: str) -> str:
+    """Up to 0.6.0, the output had every message of sshd."""
+    return re.sub(rf"(?m)^(?!{REASON}).+\n?", "", text)
+
+
+def _unit_journals(text: str) -> str:
+    """Up to 0.6.0, the output had the indented further lines of a message."""
+    return re.sub(r"(?m)^[ \t].*\n?", "", text)
+
+
 _CONVERTERS = {
     "backups": _backups,
     "backup-list": _backups,
     "local-volumes": _local_volumes,
+    "pending-imports": _pending_imports,
     "room-machinery": _bridges,
+    "ssh-journal": _ssh_journal,
     "transfer-networks": _addresses,
+    "unit-journals": _unit_journals,
     "volume-names": _volumes,
     "volumes": _volumes,
+    "zfs-datasets": _datasets,
 }

@@ -35,7 +35,7 @@ from pvefleet.facts.guests import configs as guest_configs
 from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.facts.pve.fingerprint import fingerprint
 from pvefleet.facts.replay import file_limits as limits
-from pvefleet.facts.replay.older_outputs import current_form
+from pvefleet.facts.replay.older_outputs import current_form, current_sections
 from pvefleet.facts.replay.redaction import Redactor
 from pvefleet.facts.section import Section, all_sections
 from pvefleet.facts.sources import Answer, Answers
@@ -224,7 +224,8 @@ def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
         nodes = _nodes(frame)
         _require_within_limits(folder, frame)
         datetime.fromisoformat(frame["taken_at"])
-        sections = frozenset(_section_named(name, wanted) for name in frame["sections"])
+        sources = {source for node in frame["nodes"] for source in node.get("exits", ())}
+        sections = frozenset(_section_named(name, wanted) for name in current_sections(frame["sections"], sources))
         for_advice = frozenset(_section_named(name, wanted) for name in frame.get("advice_sections", ()))
         missing = wanted - sections - for_advice
         if all(section.notes_only for section in missing):

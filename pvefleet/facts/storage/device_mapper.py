@@ -101,10 +101,6 @@ def parse_mapped_devices(answers: Answers) -> Seen[MappedDevices]:
     return answers.read(_MAPPED.name, "dmsetup status", _mapped_devices)
 
 
-def _parse_follow_up(answers: Answers) -> Seen[MappedDevices] | None:
-    return parse_mapped_devices(answers) if _MAPPED.name in answers.by_name else None
-
-
 def parse_iscsi_sessions(answers: Answers) -> Seen[tuple[IscsiSession, ...]]:
     """Return the sessions of the kernel's iSCSI initiator."""
     return answers.read(_ISCSI.name, "/sys/class/iscsi_session", _sessions)
@@ -167,7 +163,5 @@ def _sessions(text: str) -> tuple[IscsiSession, ...]:
 
 MAPPED_DEVICES = ParsedSection("device-mapper", (_MAPPED,), parse_mapped_devices, notes_only=True)
 """The usage of the node's thin pools, the paths of its multipath devices, and the images of its RAID volumes."""
-POOLS_OF_PAUSED_VMS = ParsedSection("pools-of-paused-vms", (), _parse_follow_up, notes_only=True)
-"""Only in older recordings, which have the devices of a node only if an I/O error had paused one of its VMs."""
 ISCSI_SESSIONS = ParsedSection("iscsi-sessions", (_ISCSI,), parse_iscsi_sessions, notes_only=True)
 """The node's iSCSI sessions."""

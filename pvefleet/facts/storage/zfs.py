@@ -81,8 +81,10 @@ class ZfsFacts:
 _SECONDS = 8
 ABSENT = ("ZFS modules", "/dev/zfs")
 """Parts of the error that ``zfs`` prints on a node without ZFS."""
-_REQUIRED_COLUMNS = ("name", "type", "used", "available", "referenced", "written", "volsize")
-_DATASETS = (*_REQUIRED_COLUMNS, "encryption", "keystatus", "refreservation")
+_DATASETS = (
+    *("name", "type", "used", "available", "referenced", "written", "volsize"),
+    *("encryption", "keystatus", "refreservation"),
+)
 _SNAPSHOTS = ("name", "guid", "creation", "createtxg")
 _LIST_DATASETS = f"zfs list -Hp -t filesystem,volume -o {','.join(_DATASETS)}"
 _LIST_SNAPSHOTS = f"zfs list -Hp -t snapshot -s createtxg -o {','.join(_SNAPSHOTS)}"
@@ -129,9 +131,7 @@ def parse_snapshot_sizes(answers: Answers) -> Seen[Mapping[str, int]]:
 
 
 def _datasets(text: str) -> tuple[Dataset, ...]:
-    # Older recordings lack the last columns.
-    columns = max(len(_REQUIRED_COLUMNS), text.partition("\n")[0].count("\t") + 1)
-    return tuple(_dataset(entry) for entry in zfs_list.read(text, _DATASETS[:columns]))
+    return tuple(_dataset(entry) for entry in zfs_list.read(text, _DATASETS))
 
 
 def _dataset(entry: ZfsEntry) -> Dataset:

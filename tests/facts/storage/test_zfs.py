@@ -13,6 +13,7 @@ from lab.pve.zfs.store import DATA, VOLUME, Store
 from pvefleet.facts.guests import replication
 from pvefleet.facts.guests.replication import HeldSnapshot
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.replay.older_outputs import current_form
 from pvefleet.facts.sources import Answer, Answers, Source
 from pvefleet.facts.storage import zfs
 from pvefleet.facts.storage.zfs import ZfsFacts
@@ -101,7 +102,9 @@ def test_zfs_encryption_is_detected_and_defaults_to_false_in_an_older_recording(
 
     lines = answers.by_name["zfs-datasets"].stdout.decode().splitlines()
     older = "".join("\t".join(line.split("\t")[:7]) + "\n" for line in lines).encode()
-    datasets = zfs.parse_zfs(Answers({"zfs-datasets": Answer(0, older, b"")}, 0.0, 0.0)).datasets.value
+    datasets = zfs.parse_zfs(
+        Answers({"zfs-datasets": Answer(0, current_form("zfs-datasets", older), b"")}, 0.0, 0.0)
+    ).datasets.value
     assert datasets is not None
     assert [dataset.encrypted for dataset in datasets] == [False] * 3
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection
 
-from pvefleet.facts.guests.pending_imports import IMPORT_COMMANDS
-from pvefleet.facts.pve.ssh_journal import REASON
 from pvefleet.facts.task_logs import without_options
 
 _STATUS = r"UPID:\S+ (?:[01] )?[0-9A-F]{8} (.*)"
@@ -20,12 +18,6 @@ _MESSAGES = {
     "unit-journals": r"^[\d.]+ \S+ \S+: (.*)",
 }
 """By source, a pattern whose last matching group is a message."""
-_NOT_READ = {
-    "pending-imports": rf"^(?!.*(?:{'|'.join(IMPORT_COMMANDS)}) ).+\n?",
-    "ssh-journal": rf"^(?!{REASON}).+\n?",
-    "unit-journals": r"^[ \t].*\n?",
-}
-"""The lines that only earlier releases have read from a node."""
 _NUMBER = re.compile(r"UPID:\S+|20\d\d[-_]\d\d[-_]\d\d|__replicate_\S+|(?<![^\W_])(\d{4,})(?![^\W_])")
 
 
@@ -45,6 +37,4 @@ def prepare_log(source: str, text: str, vmids: Collection[str], mask_number: Cal
         masked = '", "'.join(_NUMBER.sub(number, without_options(line)) for line in lines)
         return match.string[match.start() : start] + masked + match.string[end : match.end()]
 
-    if source in _NOT_READ:
-        text = re.sub(_NOT_READ[source], "", text, flags=re.MULTILINE)
     return re.sub(_MESSAGES[source], message, text, flags=re.MULTILINE) if source in _MESSAGES else text

@@ -30,6 +30,7 @@ from pvefleet.facts.replay import recording
 from pvefleet.facts.replay.anonymize.poll import AnonymizedPoll, anonymize_poll
 from pvefleet.facts.replay.anonymize.pseudonyms import Pseudonyms
 from pvefleet.facts.replay.anonymize.sources import TEXT_SOURCES
+from pvefleet.facts.replay.older_outputs import current_form
 from pvefleet.facts.replay.recording import RecordedOptions
 from pvefleet.facts.section import all_sections
 from pvefleet.facts.sources import Answer, Answers
@@ -63,7 +64,8 @@ def anonymize(source: str, output: bytes) -> AnonymizedPoll:
 
 
 def masked_text(text: str, source: str = "unit-journals") -> str:
-    return anonymize(source, text.encode()).raw_facts.outcomes[0].value.answers.by_name[source].stdout.decode()
+    loaded = current_form(source, text.encode())
+    return anonymize(source, loaded).raw_facts.outcomes[0].value.answers.by_name[source].stdout.decode()
 
 
 def planted_archive() -> bytes:
