@@ -22,7 +22,7 @@ from pvefleet.app.next_commands import (
 from pvefleet.app.node_off import establish_off
 from pvefleet.app.other_clusters import OtherClusters
 from pvefleet.app.polling import TimedFacts, observe
-from pvefleet.app.registry import view_of
+from pvefleet.app.registry import call_feature, view_of
 from pvefleet.cluster.identity import require_matching_identity
 from pvefleet.cluster.quorum import expected_votes as expected
 from pvefleet.cluster.runs.report import PlanReport, RunEvent, RunReport
@@ -168,6 +168,7 @@ def run_context_for(
         on_event=on_event,
         read_secret=SecretSource(fleet.environment, procedure.secrets if procedure else {}),
         poll_seconds=fleet.policy.poll_seconds,
+        examine_failures=partial(call_feature, "examine_failures"),
     )
 
 

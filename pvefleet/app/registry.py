@@ -84,16 +84,15 @@ PAGES = {
 }
 """The function that renders each report for ``--html``, by the report's ``kind``."""
 
-RUNBOOK_FUNCTIONS = {
-    "report": "pvefleet.runbooks.run_report:run_report",
-    "resume": "pvefleet.runbooks.run_command:resume",
-    "close": "pvefleet.runbooks.run_command:close",
+FUNCTIONS = {
+    "report_runbook": "pvefleet.runbooks.run_report:run_report",
+    "resume_runbook": "pvefleet.runbooks.run_command:resume",
+    "close_runbook": "pvefleet.runbooks.run_command:close",
+    "rescue_after_run": "pvefleet.guests.rescue_after_run:rescue_command",
+    "examine_failures": "pvefleet.engine.failure_evidence:journal_failures",
+    "anonymized_recording": "pvefleet.app.anonymized_recording:AnonymizedRecording",
 }
-"""The functions that show, resume and abort runbook runs, which are not procedures."""
-
-
-RESCUE_AFTER_RUN = "pvefleet.guests.rescue_after_run:rescue_command"
-"""The function that returns the next command of the rescue that an open run has held up."""
+"""The functions of features that the command line calls for any task or run."""
 
 
 def procedure_class(name: str) -> type[Any]:
@@ -119,16 +118,9 @@ def page_of(report: Any) -> Callable[[Any], str] | None:
     return _import_object(reference) if reference else None
 
 
-def runbook_function(name: str) -> Callable[..., Any]:
-    """Return the function *name* of :data:`RUNBOOK_FUNCTIONS`."""
-    found: Callable[..., Any] = _import_object(RUNBOOK_FUNCTIONS[name])
-    return found
-
-
-def rescue_after_run() -> Callable[..., str]:
-    """Return the function :data:`RESCUE_AFTER_RUN`."""
-    found: Callable[..., str] = _import_object(RESCUE_AFTER_RUN)
-    return found
+def call_feature(name: str, *arguments: Any, **options: Any) -> Any:
+    """Call the function *name* of :data:`FUNCTIONS`. Its module is imported only now."""
+    return _import_object(FUNCTIONS[name])(*arguments, **options)
 
 
 def _import_object(reference: str) -> Any:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.consent import require_consent
-from pvefleet.app.registry import rescue_after_run
+from pvefleet.app.registry import call_feature
 from pvefleet.app.stored_run import stored_lanes
 from pvefleet.cluster.runs.report import RunNoteReport, RunReport
 from pvefleet.core.advice import Hint, pvefleet_step, suggest
@@ -43,7 +43,7 @@ def with_rescue_next(
     The rescue comes before the run's own advice, which would be refused for guests that have unreplicated data.
     *off* has the values of ``--off``, which a failover from the nodes that are *down* needs too.
     """
-    command = "" if report.exit_code else rescue_after_run()(context.observe, nodes, down)
+    command = "" if report.exit_code else call_feature("rescue_after_run", context.observe, nodes, down)
     if not command:
         return report
     if suggest(command).task == "guest.failover":

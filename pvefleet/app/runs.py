@@ -14,7 +14,7 @@ from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import collect_secrets, parse_accepts, require_confirmation_text, require_consent
 from pvefleet.app.next_commands import resumable_without_terminal
 from pvefleet.app.other_clusters import read_other_clusters
-from pvefleet.app.registry import runbook_function
+from pvefleet.app.registry import call_feature
 from pvefleet.app.run_leases import (
     lease_holders,
     next_epoch,
@@ -100,7 +100,7 @@ def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
         else []
     )
     if known_run.is_runbook:
-        report: RunReport = runbook_function("report")(known_run)
+        report: RunReport = call_feature("report_runbook", known_run)
     else:
         procedure = stored_procedure(known_run)
         report = run_report.build_run_report(
@@ -341,9 +341,9 @@ def _continue_runbook(
     if found.judgement.match is ClusterMatch.NOT_KNOWN:
         _confirm_run_belongs_to_cluster(fleet, found, options)
     if goal is RunState.CLEANED:
-        report: RunReport = runbook_function("close")(fleet, known, found, options)
+        report: RunReport = call_feature("close_runbook", fleet, known, found, options)
     else:
-        report = runbook_function("resume")(fleet, known, found, options, commands)
+        report = call_feature("resume_runbook", fleet, known, found, options, commands)
     return report
 
 
@@ -425,7 +425,7 @@ def _row(known: KnownRun) -> RunRow:
     not_reverted, summary = 0, ""
     if known.is_runbook:
         with contextlib.suppress(NotUnderstood):
-            report: RunReport = runbook_function("report")(known)
+            report: RunReport = call_feature("report_runbook", known)
             summary, steps = report.summary, (sum(step.phase in PASSED for step in report.steps), len(report.steps))
     elif lanes is not None:
         summary = stored_summary(known, stored_procedure(known))

@@ -100,9 +100,9 @@ class FleetTask(TaskDefinition):
         with_progress = body if quiet or context.as_json else with_poll_progress(body, context.fleet)
         notes: list[str] = []
         if anonymize:
-            from pvefleet.app.anonymized_recording import AnonymizedRecording
+            from pvefleet.app.registry import call_feature
 
-            recording = AnonymizedRecording(self, context, kwargs, notes)
+            recording = call_feature("anonymized_recording", self, context, kwargs, notes)
             with_progress, seconds = partial(recording.run, with_progress, source_options), None
         variables = context.fleet.environment.variables
         with (

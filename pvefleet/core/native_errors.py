@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 _PREFIX = re.compile(
     r"(?:\d{4}-\d\d-\d\d \d\d:\d\d:\d\d:? )?(?:\[[^]\s]+\] )?(?:(?:TASK )?ERROR: |ERROR +\S+ - \S+ - )?"
@@ -46,3 +46,10 @@ def first_specific_error(output: Iterable[str]) -> str:
     first_generic = next((index for index, line in enumerate(messages) if _GENERIC.search(line)), 0)
     last_words = [line for line in (*hook_output, *messages[:first_generic]) if line in errors]
     return next(filter(_PROBLEM.search, errors), last_words[-1] if last_words else "")
+
+
+def specific_reason(reason: str, line: str, output: Sequence[str]) -> str:
+    """Return *reason*, with the first specific error of *output* in place of *line* if that line says nothing."""
+    if not line or first_specific_error((line,)):
+        return reason
+    return reason.replace(line, first_specific_error(output) or line)

@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from math import inf
 
-from pvefleet.cluster.runs.step_failure import specific_reason
 from pvefleet.core import failure_reason
+from pvefleet.core.native_errors import specific_reason
 from pvefleet.engine import queued_tasks
 from pvefleet.engine.commands import REFUSED, Command, with_hidden_input
 from pvefleet.engine.journal import CLOSED_PATTERN

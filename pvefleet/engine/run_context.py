@@ -53,6 +53,7 @@ class RunContext:
         owner: the operator, as ``user@host``.
         on_event: receives every progress event.
         read_secret: returns the secret that the operator has entered under the given name.
+        examine_failures: journals the evidence about failed steps. It gets the scheduler, the stops and *observe*.
     """
 
     cluster: str
@@ -65,3 +66,4 @@ class RunContext:
     on_event: Callable[[RunEvent], None]
     read_secret: Callable[[str], bytes] = _no_secret
     poll_seconds: float = POLL_SECONDS
+    examine_failures: Callable[..., None] = lambda *_: None

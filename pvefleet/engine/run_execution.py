@@ -101,10 +101,7 @@ def execute_run(
     ]
     try:
         if any(stop.phase is Phase.STUCK for stop in stops):
-            # A run without a failure does not pay for this import.
-            from pvefleet.engine.failure_evidence import journal_failures
-
-            journal_failures(scheduler, stops, observe)
+            site.examine_failures(scheduler, stops, observe)
         entries = (*past, *scheduler.entries)
         report = build_run_report(header, entries, shown, procedure, notes=tuple(all_notes), observe=observe)
         if goal is RunState.DONE:

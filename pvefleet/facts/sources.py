@@ -10,13 +10,14 @@ with similar timeouts share one ``timeout`` process.
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from math import inf
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from parsers.errors import ParseError
 from pvefleet.core.remote_files import SINGLE_READ
@@ -386,3 +387,11 @@ def decode_answers(output: bytes, nonce: str) -> Answers:
         code = int(status) if status.isdigit() else None
         by_name[name] = Answer(code, bodies[index], bodies[index + 1], skipped=status == "skipped")
     return Answers(by_name, float(headers[-1][1]), float(headers[-1][2]))
+
+
+def from_json(name: str, text: str, build: Callable[[Any], T]) -> T:
+    """Return the record that *build* makes of a program's JSON output. Raise ParseError for any other text."""
+    try:
+        return build(json.loads(text))
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        raise ParseError(name, "unexpected output", excerpt=text[:80]) from error

@@ -8,7 +8,7 @@ from typing import Literal, get_args, get_origin, get_type_hints
 import pytest
 
 from fabfile import ns
-from pvefleet.app.registry import VIEWS, procedure_class
+from pvefleet.app.registry import FUNCTIONS, VIEWS, procedure_class
 from pvefleet.core import task_traits
 from tests.support.procedures import PROCEDURES
 
@@ -18,9 +18,9 @@ def test_registered_procedure_class_has_the_name_that_journals_use_to_find_it(na
     assert procedure_class(name).name == name
 
 
-@pytest.mark.parametrize("report", sorted(VIEWS))
-def test_registered_view_of_every_report_can_be_imported_and_is_callable(report: str) -> None:
-    module, _, name = VIEWS[report].partition(":")
+@pytest.mark.parametrize("key", sorted(VIEWS | FUNCTIONS))
+def test_every_registered_view_and_function_can_be_imported_and_is_callable(key: str) -> None:
+    module, _, name = (VIEWS | FUNCTIONS)[key].partition(":")
     assert callable(getattr(import_module(module), name))
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.runs.step_failure import specific_reason
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core.native_errors import specific_reason
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS, DetachedTask
 

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
-
-from pvefleet.core.native_errors import first_specific_error
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,10 +36,3 @@ class StepFailure:
     suspects: tuple[str, ...] = ()
     unread: str = ""
     output: tuple[str, ...] = ()
-
-
-def specific_reason(reason: str, line: str, output: Sequence[str]) -> str:
-    """Return *reason*, with the first specific error of *output* in place of *line* if that line says nothing."""
-    if not line or first_specific_error((line,)):
-        return reason
-    return reason.replace(line, first_specific_error(output) or line)

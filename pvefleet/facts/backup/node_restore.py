@@ -7,11 +7,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers.errors import ParseError
-from pvefleet.facts.boot.files import from_json
 from pvefleet.facts.guests.held import RECORD
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, from_json
 from pvefleet.node_runtime.scripts import shell_script
 
 DIRECTORY = "/var/lib/pvefleet/restore"

@@ -7,10 +7,9 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from pvefleet.facts.boot.files import from_json
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers
-from pvefleet.facts.sources import Source, if_listed
+from pvefleet.facts.sources import Source, from_json, if_listed
 
 DIRECTORY = "/etc/pve/pvefleet-takeovers"
 """Has a file ``VMID.json`` for each guest. The file is written before the restore, and may outlive its guest."""

@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
-from typing import Any, TypeVar
+from typing import Any
 
-from parsers.errors import ParseError
 from pvefleet.facts.boot.next_boot import kernel_sort_key
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, from_json
 from pvefleet.node_runtime.programs import python_program
-
-T = TypeVar("T")
 
 KERNEL, INITRD = "vmlinuz-", "initrd.img-"
 """The prefixes of a kernel's two files, which the version follows."""
@@ -88,14 +84,6 @@ def exclusive(name: str, command: str) -> str:
 def python_command(module: str) -> str:
     """Return shell text that runs a program of this package on the node."""
     return f"python3 -I -S -c {shlex.quote(python_program(f'{__package__}.{module}'))}"
-
-
-def from_json(name: str, text: str, build: Callable[[Any], T]) -> T:
-    """Return the record that *build* makes of a program's JSON output. Raise ParseError for any other text."""
-    try:
-        return build(json.loads(text))
-    except (ValueError, LookupError, TypeError, AttributeError) as error:
-        raise ParseError(name, "unexpected output", excerpt=text[:80]) from error
 
 
 def _boot_files(data: Any) -> BootFiles:

@@ -6,10 +6,10 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from pvefleet.facts.boot.files import SECONDS, from_json, python_command
+from pvefleet.facts.boot.files import SECONDS, python_command
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, from_json
 
 _ASSIGNED_BY_UDEV = re.compile(r"(en[opsP]|nic)[0-9]")
 """Names from systemd's naming scheme or Proxmox VE's pinning. Other names have an unknown origin, and may last."""

@@ -7,11 +7,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from pvefleet.facts.boot.files import from_json
 from pvefleet.facts.database.contents import PATH
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, from_json
 from pvefleet.node_runtime.programs import python_program
 
 _PROGRAM = python_program("pvefleet.facts.database.check_program", "print_node_report()")

@@ -6,10 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from pvefleet.facts.boot.files import from_json
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers
-from pvefleet.facts.sources import Source, if_listed, read_once
+from pvefleet.facts.sources import Source, from_json, if_listed, read_once
 
 _NAME = "owed-starts"
 _FILE_NAME = "pvefleet-owed-starts.json"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NoReturn, TypeVar
 from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Node, Outcome
+from pvefleet.engine.failure_evidence import journal_failures
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -88,6 +89,7 @@ class Process:
             runs_dir=self.runs_directory,
             owner="somebody@somewhere",
             on_event=self.events.append,
+            examine_failures=journal_failures,
         )
 
     def _observe(self, reads: Reads) -> ClusterFacts:
