@@ -1,3 +1,3 @@
 tasks:
-  executor_class: pvefleet.app.executor.FleetExecutor
+  executor_class: pvefleet.cli.executor.FleetExecutor
 load_ssh_configs: false

@@ -6,7 +6,7 @@ from pathlib import Path
 from invoke import Collection, task
 from invoke.exceptions import Exit
 
-from pvefleet.app.process import running_program, set_up_process
+from pvefleet.cli.process import running_program, set_up_process
 
 if running_program("invoke.main"):
     set_up_process()
@@ -14,7 +14,7 @@ if running_program("invoke.main"):
 import fabfile
 from lab.cli import demo_task
 from lab.cli import ns as lab
-from pvefleet.app.parser_hooks import hook_stock_program
+from pvefleet.cli.parser_hooks import hook_stock_program
 
 _TREE = Path(__file__).resolve().parent
 demo = demo_task([str(Path(sys.executable).with_name("fab"))], lambda: _TREE / ".lab")

@@ -12,8 +12,8 @@ from benchmarks.plan import Plan
 from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
-from pvefleet.agent.installation import UNIT
 from pvefleet.facts.agent.black_box import FOLDER
+from pvefleet.features.agent.installation import UNIT
 
 _PERIOD = 300.0
 _TICKS = 20

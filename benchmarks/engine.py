@@ -15,8 +15,6 @@ from benchmarks.other_tools import short_temp_directory
 from benchmarks.plan import Plan
 from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import Sample
-from pvefleet.cluster.runs.report import RunState
-from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.engine import journal, journal_copies, planning, runs
@@ -24,6 +22,7 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.journal import Entry, Header
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep, Step
@@ -31,7 +30,8 @@ from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.facts.section import Section
-from pvefleet.fleet.fanout import fan_out
+from pvefleet.model.verdict import MET, Verdict, unmet
+from pvefleet.transport.fanout import fan_out
 from tests.support.in_memory.world import World
 
 T = TypeVar("T")

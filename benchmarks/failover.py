@@ -12,8 +12,8 @@ from benchmarks.plan import Plan
 from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
-from pvefleet.evidence.probe import PROBE_TIMEOUT
-from pvefleet.failover.start_steps import STABLE_SECONDS
+from pvefleet.cli.evidence.probe import PROBE_TIMEOUT
+from pvefleet.features.failover.start_steps import STABLE_SECONDS
 
 _GUESTS = 50
 _FIRST_VMID = 2000

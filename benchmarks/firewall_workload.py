@@ -15,9 +15,9 @@ from ipaddress import IPv4Address
 from tests.support.host_network import ENABLED, set_firewall
 
 try:
-    from pvefleet.diagnosis.host_health.firewall import firewall_findings
     from pvefleet.facts.host.firewall import FIREWALL
     from pvefleet.facts.host.network import NETWORK
+    from pvefleet.features.diagnosis.host_health.firewall import firewall_findings
     from tests.support.in_memory.world import World
 except ModuleNotFoundError:
     # The modules had these names in release 0.3.0.

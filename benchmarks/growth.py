@@ -23,7 +23,7 @@ from benchmarks.growth_cluster import (
 from benchmarks.plan import Plan
 from benchmarks.report import Growth, Results
 from benchmarks.sampling import Sample
-from pvefleet.app.process import collect_rarely
+from pvefleet.cli.process import collect_rarely
 from pvefleet.core.errors import ExitCode
 from tests.support.in_memory.world import World
 

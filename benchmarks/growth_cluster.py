@@ -16,10 +16,10 @@ from unittest.mock import Mock, patch
 from invoke import Config, Exit
 
 from fabfile import ns
-from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.context import FleetContext
-from pvefleet.cluster_power.emergency import hand_over_command
+from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.cli.context import FleetContext
 from pvefleet.core.inventory import SnapshotPolicy
+from pvefleet.features.cluster_power.emergency import hand_over_command
 from tests.support.drain_stage import make_empty_world, with_storages
 from tests.support.failover_stage import make_proof
 from tests.support.in_memory.node import NOW
@@ -163,13 +163,13 @@ def _run_in_foreground(poll: Callable[[], object]) -> Callable[[], object]:
 def _evidence() -> ExitStack:
     """Replace the probes for signs of life, which need a network, with proof that each unreachable node is off."""
     patches, monitor = ExitStack(), Mock(**{"return_value.seconds_until_ready.return_value": 0.0})
-    for module in ("pvefleet.app.change", "pvefleet.failover.command"):
+    for module in ("pvefleet.cli.change", "pvefleet.features.failover.command"):
         patches.enter_context(patch(f"{module}.LivenessMonitor", monitor))
 
     def proofs(_fleet, facts, *_others):
         return tuple(make_proof(node.name) for node in facts.nodes if node.error)
 
-    patches.enter_context(patch("pvefleet.app.polling._proofs", proofs))
+    patches.enter_context(patch("pvefleet.cli.polling._proofs", proofs))
     return patches
 
 

@@ -13,7 +13,7 @@ from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from lab.node import SHARED_DIRECTORY
-from pvefleet.recovery.guest_restore.options import DEFAULT_PARALLEL
+from pvefleet.features.recovery.guest_restore.options import DEFAULT_PARALLEL
 
 _VMIDS = range(3000, 3050)
 _TASK_SECONDS = 10.0

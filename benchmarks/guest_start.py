@@ -12,7 +12,7 @@ from benchmarks.plan import Plan
 from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
-from pvefleet.guests.steps.start_stop import MAX_PARALLEL
+from pvefleet.features.guests.steps.start_stop import MAX_PARALLEL
 
 _PER_NODE = 50
 _FIRST_VMID = 2000

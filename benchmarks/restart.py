@@ -12,8 +12,8 @@ from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from parsers import corosync_conf
-from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts
-from pvefleet.corosync.restart_corosync import RestartCorosync, RestartPremise
+from pvefleet.features.corosync.restart_corosync import RestartCorosync, RestartPremise
+from pvefleet.model.quorum.timers import configured_timers, derive_timeouts
 
 _TASK = "cluster.restart-corosync"
 _TIMEOUT = 1200.0

@@ -18,7 +18,7 @@ from lab.client import Lab
 from lab.errors import LabError
 from pvefleet.facts.advice_needs import IN_FIRST_POLL
 from pvefleet.facts.cluster import script_for_sections
-from pvefleet.status.sections import STATUS_SECTIONS
+from pvefleet.features.status.sections import STATUS_SECTIONS
 
 _PVEFLEET = "fab cluster.status"
 _REPORT_EXIT_CODES = frozenset({0, 4, 5})

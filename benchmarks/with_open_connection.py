@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.core.node import Node
-from pvefleet.fleet.inventory import load_inventory
-from pvefleet.fleet.node_selection import select_nodes
-from pvefleet.fleet.ssh.connect import ssh_nodes
-from pvefleet.fleet.ssh.remote_command import prepare_command
+from pvefleet.transport.inventory import load_inventory
+from pvefleet.transport.node_selection import select_nodes
+from pvefleet.transport.ssh.connect import ssh_nodes
+from pvefleet.transport.ssh.remote_command import prepare_command
 
 _BYTES = 100_000_000
 _TIMEOUT = 60.0

@@ -8,9 +8,6 @@ from itertools import pairwise
 from pathlib import Path
 
 from pvefleet.core.node import Outcome
-from pvefleet.diagnosis.logs import recording as log_recording
-from pvefleet.diagnosis.logs.command import parse_query
-from pvefleet.diagnosis.logs.journals import LogAnswer, LogPoll
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
@@ -18,6 +15,9 @@ from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA, HA_HISTORY
 from pvefleet.facts.replay import recording
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
+from pvefleet.features.diagnosis.logs import recording as log_recording
+from pvefleet.features.diagnosis.logs.command import parse_query
+from pvefleet.features.diagnosis.logs.journals import LogAnswer, LogPoll
 from tests.support.drain_stage import make_empty_world, with_storages
 from tests.support.in_memory.world import World, make_storage_world
 

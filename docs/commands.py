@@ -11,7 +11,7 @@ from invoke.parser.argument import Argument
 from invoke.parser.context import to_flag
 
 from fabfile import ns
-from pvefleet.app.task_definition import usage_line
+from pvefleet.cli.task_definition import usage_line
 
 _HEAD = """\
 # Commands

@@ -22,50 +22,55 @@ from babel.messages.pofile import read_po
 from pydantic import TypeAdapter
 
 from docs.commands import commands
-from pvefleet.access.discovery.report import DiscoveryReport
-from pvefleet.access.prepare.report import PrepareReport
-from pvefleet.access.shell.report import ExecReport
-from pvefleet.access.trust.report import TrustReport
-from pvefleet.agent.report import AgentReport, AlertTestReport
-from pvefleet.app.completion_scripts import CompletionReport
-from pvefleet.app.help.emergency_and_explain import EmergencyReport, ExplainReport
-from pvefleet.certificates.report import AcmeReport, CertificatesReport
-from pvefleet.cluster.quorum.totem import Applies
-from pvefleet.cluster.runs.list_report import RunListReport
-from pvefleet.cluster.runs.report import PlanReport, RunNoteReport, RunReport, ShownRun
-from pvefleet.cluster.runs.timeline import TimelineReport
+from pvefleet.cli.completion_scripts import CompletionReport
+from pvefleet.cli.evidence.power import PowerReport
+from pvefleet.cli.help.emergency_and_explain import EmergencyReport, ExplainReport
+from pvefleet.cli.views.json_output import VERSION
+from pvefleet.cli.views.translation import LOCALE
 from pvefleet.core.evidence import EvidenceReport
+from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.stored_names import kind_name
-from pvefleet.corosync.compare import CompareReport
-from pvefleet.corosync.report import CorosyncReport
-from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
-from pvefleet.diagnosis.boot_check.report import BootCheckReport
-from pvefleet.diagnosis.changes.report import ChangesReport
-from pvefleet.diagnosis.logs.report import LogsReport
-from pvefleet.diagnosis.reboot_cause.report import RebootCauseReport
-from pvefleet.evidence.power import PowerReport
-from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.guests.report import GuestListReport
-from pvefleet.ha.recover_report import RecoverReport
-from pvefleet.ha.report import HaGroupsReport, HaReport, HaRulesReport
-from pvefleet.ha.what_if_report import WhatIfReport
-from pvefleet.membership.preflight_records import PreflightReport
-from pvefleet.membership.qdevice_status import QdeviceReport
-from pvefleet.recovery.backup.report import BackupReport
-from pvefleet.recovery.database.report import DatabaseReport
-from pvefleet.recovery.guest_restore.listing_report import GuestBackupsReport
-from pvefleet.replication.report import ReplicationListReport, ReplicationLogReport, ReplicationReport, ScheduleReport
-from pvefleet.runbooks.drill_report import DrillReport
-from pvefleet.runbooks.report import LintReport, PaperReport, RehearsalReport, RunbookListReport, RunbookReport
-from pvefleet.snapshots.report import OrphansReport, SnapshotConfigReport, SnapshotListReport
-from pvefleet.status.check_report import CheckReport
-from pvefleet.status.clusters_report import ClustersReport
-from pvefleet.status.report import LinksReport, NodesReport, StatusReport
-from pvefleet.views.json_output import VERSION
-from pvefleet.views.translation import LOCALE
-from pvefleet.wizards.cluster_report import WizardReport
-from pvefleet.wizards.ha_report import HaWizardReport
+from pvefleet.engine.reports.run_list import RunListReport
+from pvefleet.engine.reports.runs import PlanReport, RunNoteReport, RunReport, ShownRun
+from pvefleet.engine.reports.timeline import TimelineReport
+from pvefleet.features.access.discovery.report import DiscoveryReport
+from pvefleet.features.access.prepare.report import PrepareReport
+from pvefleet.features.access.shell.report import ExecReport
+from pvefleet.features.access.trust.report import TrustReport
+from pvefleet.features.agent.report import AgentReport, AlertTestReport
+from pvefleet.features.certificates.report import AcmeReport, CertificatesReport
+from pvefleet.features.corosync.compare import CompareReport
+from pvefleet.features.corosync.report import CorosyncReport
+from pvefleet.features.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
+from pvefleet.features.diagnosis.boot_check.report import BootCheckReport
+from pvefleet.features.diagnosis.changes.report import ChangesReport
+from pvefleet.features.diagnosis.logs.report import LogsReport
+from pvefleet.features.diagnosis.reboot_cause.report import RebootCauseReport
+from pvefleet.features.guests.report import GuestListReport
+from pvefleet.features.ha.recover_report import RecoverReport
+from pvefleet.features.ha.report import HaGroupsReport, HaReport, HaRulesReport
+from pvefleet.features.ha.what_if_report import WhatIfReport
+from pvefleet.features.membership.preflight_records import PreflightReport
+from pvefleet.features.membership.qdevice_status import QdeviceReport
+from pvefleet.features.recovery.backup.report import BackupReport
+from pvefleet.features.recovery.database.report import DatabaseReport
+from pvefleet.features.recovery.guest_restore.listing_report import GuestBackupsReport
+from pvefleet.features.replication.report import (
+    ReplicationListReport,
+    ReplicationLogReport,
+    ReplicationReport,
+    ScheduleReport,
+)
+from pvefleet.features.runbooks.drill_report import DrillReport
+from pvefleet.features.runbooks.report import LintReport, PaperReport, RehearsalReport, RunbookListReport, RunbookReport
+from pvefleet.features.snapshots.report import OrphansReport, SnapshotConfigReport, SnapshotListReport
+from pvefleet.features.status.check_report import CheckReport
+from pvefleet.features.status.clusters_report import ClustersReport
+from pvefleet.features.status.report import LinksReport, NodesReport, StatusReport
+from pvefleet.features.wizards.cluster_report import WizardReport
+from pvefleet.features.wizards.ha_report import HaWizardReport
+from pvefleet.model.quorum.totem import Applies
 from setup.man_page import man_page
 
 DOCS = Path(__file__).resolve().parent
@@ -147,7 +152,7 @@ _WITHOUT_FIELD: dict[str, Any] = {
 _HEAD = """\
 # Findings
 
-<!-- Generated by docs/generate.py from pvefleet/findings/. Do not edit. -->
+<!-- Generated by docs/generate.py from pvefleet/core/findings/. Do not edit. -->
 
 This page lists every finding. `pvefleet explain NOD-E-0001` prints one entry in a terminal.
 

@@ -8,16 +8,16 @@ from pathlib import Path
 _LOADED_BY_FABRIC = str(Path(__file__).parent) in sys.path
 if _LOADED_BY_FABRIC:
     sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-    from pvefleet.app.process import set_up_process
+    from pvefleet.cli.process import set_up_process
 
     set_up_process()
 
 from invoke import Collection
 
-from pvefleet.app.parser_hooks import hook_stock_program
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import fleet
-from pvefleet.app.task_list import collection_of
+from pvefleet.cli.parser_hooks import hook_stock_program
+from pvefleet.cli.scope import Targets
+from pvefleet.cli.task import fleet
+from pvefleet.cli.task_list import collection_of
 
 # Relative, because pvefleet.api imports this package under another name.
 from . import (
@@ -40,7 +40,7 @@ from . import (
 @fleet(targets=Targets.NONE, local=True)
 def emergency(_):
     """List the commands for an emergency."""
-    from pvefleet.app.help.emergency_and_explain import EmergencyReport
+    from pvefleet.cli.help.emergency_and_explain import EmergencyReport
 
     return EmergencyReport()
 
@@ -61,7 +61,7 @@ def explain(_, code):
       pvefleet explain NOD-E-0001
       pvefleet explain QUO
     """
-    from pvefleet.app.help.emergency_and_explain import explain_code
+    from pvefleet.cli.help.emergency_and_explain import explain_code
 
     return explain_code(code)
 
@@ -75,7 +75,7 @@ def completion(_, shell):
 
       eval "$(pvefleet completion bash)"
     """
-    from pvefleet.app.completion_scripts import completion_script_for
+    from pvefleet.cli.completion_scripts import completion_script_for
 
     return completion_script_for(shell)
 
@@ -89,7 +89,7 @@ def alert_rules(_):
 
       pvefleet alert-rules > /etc/prometheus/pvefleet-alerts.yml
     """
-    from pvefleet.status import metrics_command
+    from pvefleet.features.status import metrics_command
 
     return metrics_command.alert_rules()
 
@@ -110,7 +110,7 @@ def parse(_, parser):
       pvefleet parse guest_conf </etc/pve/qemu-server/100.conf
       corosync-quorumtool -s | pvefleet parse corosync_quorumtool
     """
-    from pvefleet.app.parse_command import parse_stdin
+    from pvefleet.cli.parse_command import parse_stdin
 
     return parse_stdin(parser)
 

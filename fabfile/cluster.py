@@ -1,8 +1,8 @@
 """Quorum, membership, corosync and certificates."""
 
-from pvefleet.app.option_help import ACCEPT_HELP
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import fleet
+from pvefleet.cli.option_help import ACCEPT_HELP
+from pvefleet.cli.scope import Targets
+from pvefleet.cli.task import fleet
 
 
 @fleet(
@@ -26,7 +26,7 @@ def discover(c, address, user="", identity="", gateway="", fingerprint="", plan=
 
       pvefleet cluster.discover 10.0.1.11
     """
-    from pvefleet.access.discovery.command import discover as discover_cluster
+    from pvefleet.features.access.discovery.command import discover as discover_cluster
 
     login = {"user": user, "identity": identity, "gateway": gateway, "fingerprint": fingerprint}
     return discover_cluster(c.fleet, address, **login, plan=plan, yes=yes, as_json=c.as_json)
@@ -45,7 +45,7 @@ def status(c):
       pvefleet cluster.status
       pvefleet -H @prod cluster.status --json
     """
-    from pvefleet.status.command import cluster_status
+    from pvefleet.features.status.command import cluster_status
 
     return cluster_status(c.fleet)
 
@@ -56,7 +56,7 @@ def list_(c):
 
     Exit codes: as for cluster.status; the worst of all clusters in hosts.toml.
     """
-    from pvefleet.status.command import list_clusters
+    from pvefleet.features.status.command import list_clusters
 
     return list_clusters(c.fleet)
 
@@ -70,7 +70,7 @@ def nodes(c):
     """
     from pvefleet.facts.guests.listing import GUESTS
     from pvefleet.facts.isolation import ISOLATION
-    from pvefleet.status.reports import nodes_report
+    from pvefleet.features.status.reports import nodes_report
 
     return nodes_report(c.fleet.facts(GUESTS, ISOLATION))
 
@@ -84,7 +84,7 @@ def links(c):
     """
     from pvefleet.facts.isolation import ISOLATION
     from pvefleet.facts.quorum.corosync import REACH
-    from pvefleet.status.reports import links_report
+    from pvefleet.features.status.reports import links_report
 
     return links_report(c.fleet.facts(REACH, ISOLATION))
 
@@ -113,7 +113,7 @@ def check(c, only="", waivers="", nagios=False, prometheus=None, quiet=False):
       pvefleet cluster.check --only LNK,QUO
       pvefleet cluster.check --prometheus pvefleet.prom
     """
-    from pvefleet.status.check_command import check as check_cluster
+    from pvefleet.features.status.check_command import check as check_cluster
 
     return check_cluster(
         c.fleet, only=only, waivers=waivers, nagios=nagios, prometheus=prometheus, quiet=quiet, as_json=c.as_json
@@ -139,7 +139,7 @@ def changes(c, since=""):
       pvefleet cluster.changes
       pvefleet cluster.changes pve02 --since 2d --wide
     """
-    from pvefleet.status.changes_command import cluster_changes
+    from pvefleet.features.status.changes_command import cluster_changes
 
     return cluster_changes(c.fleet, since=since)
 
@@ -168,7 +168,7 @@ def logs(c, unit="", since="", grep="", lines="", follow=False):
       pvefleet cluster.logs --since 15m --grep "link|quorum"
       pvefleet cluster.logs pve02 --unit corosync --follow
     """
-    from pvefleet.diagnosis.logs import command as journals
+    from pvefleet.features.diagnosis.logs import command as journals
 
     query = journals.parse_query(unit=unit, since=since, grep=grep, lines=lines, now=c.fleet.environment.clock())
     return journals.follow_logs(c.fleet, query) if follow else journals.read_logs(c.fleet, query)
@@ -189,7 +189,7 @@ def exec_(c, command="", timeout=""):
 
       pvefleet cluster.exec pve01 pve02 -- uptime -p
     """
-    from pvefleet.access.shell.exec_command import execute
+    from pvefleet.features.access.shell.exec_command import execute
 
     return execute(c.fleet, command, timeout)
 
@@ -223,7 +223,7 @@ def expected(c, off, votes="", restore=False, hold=False):
       pvefleet cluster.expected 1 --off pve02=unplugged --off pve03=burnt --plan
       pvefleet cluster.expected --restore
     """
-    from pvefleet.corosync.expected_votes.command import build_expected_votes as build_procedure
+    from pvefleet.features.corosync.expected_votes.command import build_expected_votes as build_procedure
 
     return build_procedure(c.fleet, votes, off=tuple(off), restore=restore, hold=hold)
 
@@ -257,7 +257,7 @@ def backup(c, to="", with_secrets=False, passphrase_file="", keep=""):
       pvefleet cluster.backup --to ~/pve-backups --with-secrets
       pvefleet cluster.backup --to ~/backups --passphrase-file ~/.pass --keep 30
     """
-    from pvefleet.recovery.backup.command import backup as back_up
+    from pvefleet.features.recovery.backup.command import backup as back_up
 
     return back_up(c.fleet, to=to, with_secrets=with_secrets, passphrase_file=passphrase_file, keep=keep)
 
@@ -288,10 +288,10 @@ def shutdown(c, stop_rest=False, emergency=False, deadline="", auto_start=False)
       pvefleet cluster.shutdown --emergency --deadline 300 --confirm prod
     """
     if emergency or deadline:
-        from pvefleet.cluster_power.emergency.command import emergency_request
+        from pvefleet.features.cluster_power.emergency.command import emergency_request
 
         return emergency_request(c.fleet, emergency=emergency, deadline=deadline, auto_start=auto_start)
-    from pvefleet.cluster_power.cluster_command import shutdown as build_procedure
+    from pvefleet.features.cluster_power.cluster_command import shutdown as build_procedure
 
     return build_procedure(c.fleet, stop_rest=stop_rest, auto_start=auto_start)
 
@@ -319,12 +319,12 @@ def start(c, accept, wait="30", plan=False, yes=False, discard=False, auto=False
 
       pvefleet cluster.start
     """
-    from pvefleet.app.change import ChangeOptions
-    from pvefleet.cluster_power.cluster_command import start as start_cluster
+    from pvefleet.cli.change import ChangeOptions
+    from pvefleet.features.cluster_power.cluster_command import start as start_cluster
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
     if auto:
-        from pvefleet.cluster_power.auto_start_command import start_if_requested
+        from pvefleet.features.cluster_power.auto_start_command import start_if_requested
 
         return start_if_requested(c.fleet, options, discard=discard)
     return start_cluster(c.fleet, wait, options, discard=discard)

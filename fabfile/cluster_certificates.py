@@ -1,7 +1,7 @@
 """The ``cluster`` tasks for certificates and ACME."""
 
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import fleet
+from pvefleet.cli.scope import Targets
+from pvefleet.cli.task import fleet
 
 
 @fleet(reads=True, local=True)
@@ -16,8 +16,8 @@ def certs(c):
 
       pvefleet cluster.certs
     """
-    from pvefleet.certificates.checks import certificates_report
-    from pvefleet.facts.pve.certificates import CERTIFICATES
+    from pvefleet.features.certificates.checks import certificates_report
+    from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 
     return certificates_report(c.fleet.facts(CERTIFICATES))
 
@@ -41,7 +41,7 @@ def renew_certs(c, authority=False):
       pvefleet cluster.renew-certs pve02
       pvefleet cluster.renew-certs --authority --plan
     """
-    from pvefleet.certificates.command import renew_certificates
+    from pvefleet.features.certificates.command import renew_certificates
 
     return renew_certificates(c.fleet, authority=authority)
 
@@ -62,7 +62,7 @@ def cert_set(c, cert, key):
 
       pvefleet cluster.cert-set pve01 --cert pve01.pem --key pve01.key
     """
-    from pvefleet.certificates.command import set_certificate
+    from pvefleet.features.certificates.command import set_certificate
 
     return set_certificate(c.fleet, cert, key)
 
@@ -77,7 +77,7 @@ def cert_delete(c):
 
       pvefleet cluster.cert-delete pve01
     """
-    from pvefleet.certificates.custom_certificate import DeleteCertificate
+    from pvefleet.features.certificates.custom_certificate import DeleteCertificate
 
     (target,) = c.fleet.targets
     return DeleteCertificate(target.name)
@@ -92,9 +92,9 @@ def acme_status(c):
 
       pvefleet cluster.acme-status
     """
-    from pvefleet.certificates.acme_checks import acme_report
-    from pvefleet.facts.pve.acme import ACME
-    from pvefleet.facts.pve.certificates import CERTIFICATES
+    from pvefleet.features.certificates.acme_checks import acme_report
+    from pvefleet.features.certificates.sources.acme import ACME
+    from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 
     return acme_report(c.fleet.facts(ACME, CERTIFICATES))
 
@@ -121,7 +121,7 @@ def acme_register(_c, contact, directory="staging", account="", eab=""):
       pvefleet cluster.acme-register admin@example.com
       pvefleet cluster.acme-register admin@example.com --directory production
     """
-    from pvefleet.certificates.command import register_acme_account
+    from pvefleet.features.certificates.command import register_acme_account
 
     return register_acme_account(contact, directory=directory, account=account, eab=eab)
 
@@ -145,7 +145,7 @@ def acme_plugin(_c, plugin, api, data, delay="30"):
 
       pvefleet cluster.acme-plugin cloudflare --api cf --data cf.env
     """
-    from pvefleet.certificates.command import add_acme_plugin as build_procedure
+    from pvefleet.features.certificates.command import add_acme_plugin as build_procedure
 
     return build_procedure(plugin, api=api, data=data, delay=delay)
 
@@ -172,6 +172,6 @@ def acme_order(c, domain, account=""):
       pvefleet cluster.acme-order pve01 --account staging --domain pve.example.com
       pvefleet cluster.acme-order pve01 --account default
     """
-    from pvefleet.certificates.command import order_certificate
+    from pvefleet.features.certificates.command import order_certificate
 
     return order_certificate(c.fleet, domain, account)

@@ -1,7 +1,7 @@
 """The ``cluster`` tasks for the corosync configuration and links."""
 
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import fleet
+from pvefleet.cli.scope import Targets
+from pvefleet.cli.task import fleet
 
 _DISARM = "Disarm HA during the change if a watchdog is active, and arm it afterwards (Proxmox VE 9.2 or newer)."
 
@@ -19,9 +19,9 @@ def corosync(c):
 
       pvefleet cluster.corosync
     """
-    from pvefleet.corosync.checks import corosync_report
     from pvefleet.facts.pve.ha import HA
     from pvefleet.facts.quorum.corosync import SETTINGS
+    from pvefleet.features.corosync.checks import corosync_report
 
     return corosync_report(c.fleet.facts(HA, SETTINGS))
 
@@ -50,7 +50,7 @@ def restart_corosync(c, disarm_ha=False):
       pvefleet cluster.restart-corosync pve02 \\
         --accept RST-W-0001:pve02='guests may fail over'
     """
-    from pvefleet.corosync.restart_corosync import RestartCorosync
+    from pvefleet.features.corosync.restart_corosync import RestartCorosync
 
     names = tuple(entry.name for entry in c.fleet.targets) if c.fleet.named else ()
     return RestartCorosync(nodes=names, disarm_ha=disarm_ha)
@@ -75,7 +75,7 @@ def set_totem(_c, set):
 
       pvefleet cluster.set-totem --set token=5000 --plan
     """
-    from pvefleet.corosync.set_totem import SetTotem
+    from pvefleet.features.corosync.set_totem import SetTotem
 
     return SetTotem(settings=tuple(set))
 
@@ -103,7 +103,7 @@ def add_link(c, link, address, disarm_ha=False):
       pvefleet cluster.add-link --link 2 --address pve01=10.79.0.1 \\
         --address pve02=10.79.0.2 --address pve03=10.79.0.3
     """
-    from pvefleet.corosync import links_command as link_probe
+    from pvefleet.features.corosync import links_command as link_probe
 
     return link_probe.add_link(c.fleet, link, address, disarm_ha=disarm_ha)
 
@@ -123,7 +123,7 @@ def remove_link(c, link, disarm_ha=False):
 
       pvefleet cluster.remove-link --link 1 --plan
     """
-    from pvefleet.corosync import links_command as link_probe
+    from pvefleet.features.corosync import links_command as link_probe
 
     return link_probe.remove_link(c.fleet, link, disarm_ha=disarm_ha)
 
@@ -152,7 +152,7 @@ def change_link(c, link, address, over_address, over="", disarm_ha=False):
       pvefleet cluster.change-link --link 1 --address pve02=10.78.0.12
       pvefleet cluster.change-link --link 0 --address pve02=10.7.0.12 --over 1
     """
-    from pvefleet.corosync import links_command as link_probe
+    from pvefleet.features.corosync import links_command as link_probe
 
     return link_probe.change_link(c.fleet, link, address, over, over_address, disarm_ha=disarm_ha)
 
@@ -174,7 +174,7 @@ def refresh_node(c):
 
       pvefleet cluster.refresh-node pve03 --plan
     """
-    from pvefleet.corosync.refresh_node import RefreshNode
+    from pvefleet.features.corosync.refresh_node import RefreshNode
 
     (target,) = c.fleet.targets
     return RefreshNode(node=target.name)
@@ -203,8 +203,8 @@ def test_link(c, link, node="", disarm_ha=False):  # noqa: PT028 - a task, not a
       pvefleet cluster.test-link pve02 --link 0
     """
     from pvefleet.core.inventory import node_key
-    from pvefleet.corosync.link_findings import parse_link
-    from pvefleet.corosync.test_link import TestLink
+    from pvefleet.features.corosync.link_findings import parse_link
+    from pvefleet.features.corosync.test_link import TestLink
 
     return TestLink(link=parse_link(link), node=node_key(node, c.fleet.entries), disarm_ha=disarm_ha)
 
@@ -220,7 +220,7 @@ def compare(c):
     node, --alone shows only that node's version.
     Exit codes: 0 no loss, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
     """
-    from pvefleet.corosync.compare import compare_report
     from pvefleet.facts.database.contents import DATABASE
+    from pvefleet.features.corosync.compare import compare_report
 
     return compare_report(c.fleet.facts(DATABASE))

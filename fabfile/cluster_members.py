@@ -1,8 +1,8 @@
 """The ``cluster`` tasks that create a cluster, and check, add, remove or reset its members."""
 
-from pvefleet.app.option_help import ACCEPT_HELP
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import fleet
+from pvefleet.cli.option_help import ACCEPT_HELP
+from pvefleet.cli.scope import Targets
+from pvefleet.cli.task import fleet
 
 
 @fleet(
@@ -28,8 +28,8 @@ def wizard(c, accept, answers="", language="", plan=False, yes=False):
       pvefleet cluster.wizard
       pvefleet cluster.wizard --answers prod.toml --language fr --plan
     """
-    from pvefleet.app.change import ChangeOptions
-    from pvefleet.wizards.cluster_command import wizard as run_wizard
+    from pvefleet.cli.change import ChangeOptions
+    from pvefleet.features.wizards.cluster_command import wizard as run_wizard
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
     return run_wizard(c.fleet, answers=answers, language=language, options=options)
@@ -58,7 +58,7 @@ def preflight(c, address, to="", with_testinfra=False):
 
       pvefleet cluster.preflight pve02 pve03 --to prod
     """
-    from pvefleet.membership.preflight_command import preflight as run_preflight
+    from pvefleet.features.membership.preflight_command import preflight as run_preflight
 
     return run_preflight(c.fleet, to=to, addresses=tuple(address), suite=with_testinfra)
 
@@ -84,7 +84,7 @@ def create(c, name, address, votes="1"):
 
       pvefleet cluster.create prod pve01 --plan
     """
-    from pvefleet.membership import membership_command as membership
+    from pvefleet.features.membership import membership_command as membership
 
     return membership.create(c.fleet, name, addresses=tuple(address), votes=votes)
 
@@ -115,7 +115,7 @@ def join(c, address, to="", votes="1", transport="ssh", fingerprint="", redo_qde
       pvefleet cluster.join pve02 pve03 --plan
       pvefleet cluster.join pve04 --to pve01 --transport api --yes < password
     """
-    from pvefleet.membership import membership_command as membership
+    from pvefleet.features.membership import membership_command as membership
 
     return membership.join(
         c.fleet,
@@ -156,7 +156,7 @@ def remove(c, off, dead=False, drain=False):
       pvefleet cluster.remove pve02 pve03 --dead \\
         --off pve02=unplugged --off pve03=unplugged
     """
-    from pvefleet.membership.membership_command import remove as build_procedure
+    from pvefleet.features.membership.membership_command import remove as build_procedure
 
     return build_procedure(c.fleet, dead=dead, off=tuple(off), drain=drain)
 
@@ -173,7 +173,7 @@ def reset(c):
 
       pvefleet cluster.reset pve04 --plan
     """
-    from pvefleet.membership.membership_command import reset as build_procedure
+    from pvefleet.features.membership.membership_command import reset as build_procedure
 
     return build_procedure(c.fleet)
 
@@ -205,9 +205,9 @@ def trust(c, gateway="", qnetd="", fingerprint="", yes=False, reinstalled=False)
       pvefleet cluster.trust --qnetd 192.0.2.9
     """
     if qnetd:
-        from pvefleet.membership.trust_qnetd_command import trust_qnetd
+        from pvefleet.features.membership.trust_qnetd_command import trust_qnetd
 
         return trust_qnetd(c.fleet, qnetd, fingerprint=fingerprint, yes=yes)
-    from pvefleet.access.trust.command import trust as trust_nodes
+    from pvefleet.features.access.trust.command import trust as trust_nodes
 
     return trust_nodes(c.fleet, gateway=gateway, fingerprint=fingerprint, yes=yes, reinstalled=reinstalled)

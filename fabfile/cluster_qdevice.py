@@ -1,6 +1,6 @@
 """The ``cluster`` tasks that manage the QDevice."""
 
-from pvefleet.app.task import fleet
+from pvefleet.cli.task import fleet
 
 
 @fleet(name="qdevice-status", reads=True, local=True)
@@ -13,7 +13,7 @@ def qdevice_status(c):
 
       pvefleet cluster.qdevice-status
     """
-    from pvefleet.membership.qdevice_command import status
+    from pvefleet.features.membership.qdevice_command import status
 
     return status(c.fleet)
 
@@ -41,7 +41,7 @@ def qdevice_setup(_c, host, install=False):
 
       pvefleet cluster.qdevice-setup 192.0.2.9 --install --plan
     """
-    from pvefleet.membership.qdevice_command import setup
+    from pvefleet.features.membership.qdevice_command import setup
 
     return setup(host, install=install)
 
@@ -60,6 +60,6 @@ def qdevice_remove(c, purge_host=False):
 
       pvefleet cluster.qdevice-remove
     """
-    from pvefleet.membership.qdevice_command import remove
+    from pvefleet.features.membership.qdevice_command import remove
 
     return remove(c.fleet, purge_host=purge_host)

@@ -1,6 +1,6 @@
 """VMs and containers, including those of failed nodes."""
 
-from pvefleet.app.task import fleet
+from pvefleet.cli.task import fleet
 
 _GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running. A leading - excludes."
 _TIMEOUT = "Seconds that a guest without startup down= gets to shut down. Default: 180."
@@ -29,7 +29,7 @@ def list_(c, guests="@all"):
       pvefleet guest.list 100-120,web*,-@node-pve03
       pvefleet guest.list @tag-prod,-@running --json
     """
-    from pvefleet.guests.list_command import list_guests
+    from pvefleet.features.guests.list_command import list_guests
 
     return list_guests(c.fleet, guests)
 
@@ -61,7 +61,7 @@ def start(c, guests="", was_running=False, off=None, discard=False):
       pvefleet guest.start @tag-prod,@node-pve01 --plan
       pvefleet guest.start --was-running
     """
-    from pvefleet.guest_power.command import discard_owed, start_guests
+    from pvefleet.features.guest_power.command import discard_owed, start_guests
 
     if discard:
         return discard_owed(c.fleet, guests, has_start_options=bool(was_running or off))
@@ -86,8 +86,8 @@ def shutdown(c, guests, timeout="", hold_for=""):
       pvefleet guest.shutdown 100
       pvefleet guest.shutdown @node-pve02 --timeout 600
     """
-    from pvefleet.guest_power.command import power_off
-    from pvefleet.guest_power.procedures import ShutDownGuests
+    from pvefleet.features.guest_power.command import power_off
+    from pvefleet.features.guest_power.procedures import ShutDownGuests
 
     return power_off(c.fleet, ShutDownGuests, guests, timeout=timeout, hold_for=hold_for)
 
@@ -109,8 +109,8 @@ def stop(c, guests, hold_for=""):
       pvefleet guest.stop 100
       pvefleet guest.stop 100 --confirm 'cut power to 100'
     """
-    from pvefleet.guest_power.command import power_off
-    from pvefleet.guest_power.procedures import StopGuests
+    from pvefleet.features.guest_power.command import power_off
+    from pvefleet.features.guest_power.procedures import StopGuests
 
     return power_off(c.fleet, StopGuests, guests, hold_for=hold_for)
 
@@ -131,8 +131,8 @@ def reboot(c, guests, timeout=""):
 
       pvefleet guest.reboot 100,101
     """
-    from pvefleet.guest_power.command import change_power
-    from pvefleet.guest_power.procedures import RebootGuests
+    from pvefleet.features.guest_power.command import change_power
+    from pvefleet.features.guest_power.procedures import RebootGuests
 
     return change_power(c.fleet, RebootGuests, guests, timeout=timeout)
 
@@ -148,8 +148,8 @@ def resume(c, guests):
 
       pvefleet guest.resume 100
     """
-    from pvefleet.guest_power.command import change_power
-    from pvefleet.guest_power.procedures import ResumeGuests
+    from pvefleet.features.guest_power.command import change_power
+    from pvefleet.features.guest_power.procedures import ResumeGuests
 
     return change_power(c.fleet, ResumeGuests, guests)
 
@@ -164,7 +164,7 @@ def console(c, guest):
 
       pvefleet guest.console 100
     """
-    from pvefleet.access.shell.ssh_command import open_console
+    from pvefleet.features.access.shell.ssh_command import open_console
 
     return open_console(c.fleet, guest)
 
@@ -191,8 +191,8 @@ def unlock(c, guest, off):
 
       pvefleet guest.unlock 100
     """
-    from pvefleet.evidence.command import parse_off_statements
-    from pvefleet.snapshots.command import remove_lock
+    from pvefleet.cli.evidence.command import parse_off_statements
+    from pvefleet.features.snapshots.command import remove_lock
 
     return remove_lock(c.fleet, guest, parse_off_statements(c.fleet, off))
 
@@ -228,7 +228,7 @@ def failover(c, off, lost="", to="", guests="@all", start="unless-stopped", died
       pvefleet guest.failover pve02 --off pve02='both plugs pulled' --plan
       pvefleet guest.failover pve02 --to pve03 --guests 100 --start none
     """
-    from pvefleet.failover.command import failover as build_procedure
+    from pvefleet.features.failover.command import failover as build_procedure
 
     return build_procedure(c.fleet, lost=lost, to=to, guests=guests, start=start, off=tuple(off), died=died)
 
@@ -257,8 +257,8 @@ def migrate(c, to="", guests="", target_storage=""):
       pvefleet guest.migrate 100,105 pve03
       pvefleet guest.migrate @node-pve01,@running pve02 --plan
     """
-    from pvefleet.migration.command import build_migration
-    from pvefleet.migration.migrate_and_failback import Migrate
+    from pvefleet.features.migration.command import build_migration
+    from pvefleet.features.migration.migrate_and_failback import Migrate
 
     return build_migration(c.fleet, Migrate, to=to, guests=guests, target_storage=target_storage)
 
@@ -281,8 +281,8 @@ def switchover(c, to="", guests=""):
 
       pvefleet guest.switchover @node-pve02 pve03
     """
-    from pvefleet.migration.command import build_migration
-    from pvefleet.migration.migrate_and_failback import Switchover
+    from pvefleet.features.migration.command import build_migration
+    from pvefleet.features.migration.migrate_and_failback import Switchover
 
     return build_migration(c.fleet, Switchover, to=to, guests=guests)
 
@@ -313,7 +313,7 @@ def failback(c, to="", guests="@all", discard=False):
       pvefleet guest.failback pve02 --plan
       pvefleet guest.failback pve02 --accept FOV-W-0020:100='data not needed'
     """
-    from pvefleet.migration import command
+    from pvefleet.features.migration import command
 
     return command.failback(c.fleet, to=to, guests=guests, discard=discard)
 
@@ -336,7 +336,7 @@ def salvage(c, node="", guests="@all"):
 
       pvefleet guest.salvage pve02
     """
-    from pvefleet.failover.command import salvage as build_procedure
+    from pvefleet.features.failover.command import salvage as build_procedure
 
     return build_procedure(c.fleet, node=node, guests=guests)
 
@@ -363,7 +363,7 @@ def backups(c, guests="@all"):
       pvefleet guest.backups
       pvefleet guest.backups 100,web* -o wide
     """
-    from pvefleet.recovery.guest_restore.listing_command import list_backups
+    from pvefleet.features.recovery.guest_restore.listing_command import list_backups
 
     return list_backups(c.fleet, guests)
 
@@ -431,8 +431,8 @@ def restore(
       pvefleet guest.restore @all --held --parallel 4
       pvefleet -H @dr guest.restore @all --from prod --off @prod='fire'
     """
-    from pvefleet.recovery.guest_restore import command
-    from pvefleet.recovery.guest_restore.takeover_command import parse_source
+    from pvefleet.features.recovery.guest_restore import command
+    from pvefleet.features.recovery.guest_restore.takeover_command import parse_source
 
     source = parse_source(
         c.fleet,
@@ -458,7 +458,7 @@ def restore(
         source=source,
     )
     if test:
-        from pvefleet.recovery.guest_restore.trial_command import restore_test
+        from pvefleet.features.recovery.guest_restore.trial_command import restore_test
 
         return restore_test(c.fleet, options, agent_timeout)
     return command.restore(c.fleet, options)

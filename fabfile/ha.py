@@ -1,8 +1,8 @@
 """High availability: HA resources, rules and failure simulation."""
 
-from pvefleet.app.option_help import HA_RULE_HELP
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import fleet
+from pvefleet.cli.option_help import HA_RULE_HELP
+from pvefleet.cli.scope import Targets
+from pvefleet.cli.task import fleet
 
 
 @fleet(
@@ -28,7 +28,7 @@ def status(c, guests="@all"):
       pvefleet ha.status 100,web*
       pvefleet -H @prod ha.status --json
     """
-    from pvefleet.ha.status_command import ha_status
+    from pvefleet.features.ha.status_command import ha_status
 
     return ha_status(c.fleet, guests)
 
@@ -60,7 +60,7 @@ def add(c, guests, state="", failback=None, max_restart=None, max_relocate=None,
       pvefleet ha.add 100,105 --plan
       pvefleet ha.add @tag-prod --max-restart 2
     """
-    from pvefleet.ha import resources_command
+    from pvefleet.features.ha import resources_command
 
     options = {"failback": failback, "max_restart": max_restart, "max_relocate": max_relocate, "comment": comment}
     return resources_command.add_resources(guests, state=state, **options)
@@ -84,7 +84,7 @@ def set_(c, guests, state="", failback=None, max_restart=None, max_relocate=None
       pvefleet ha.set 100 --failback no
       pvefleet ha.set 100 --state stopped
     """
-    from pvefleet.ha import resources_command
+    from pvefleet.features.ha import resources_command
 
     options = {"failback": failback, "max_restart": max_restart, "max_relocate": max_relocate, "comment": comment}
     return resources_command.set_resources(guests, state=state, **options)
@@ -100,7 +100,7 @@ def disable(c, guests):  # noqa: ARG001
 
       pvefleet ha.disable 100
     """
-    from pvefleet.ha.manage_resources import DisableGuests
+    from pvefleet.features.ha.manage_resources import DisableGuests
 
     return DisableGuests(guests)
 
@@ -114,7 +114,7 @@ def enable(c, guests):  # noqa: ARG001
 
       pvefleet ha.enable 100
     """
-    from pvefleet.ha.manage_resources import EnableGuests
+    from pvefleet.features.ha.manage_resources import EnableGuests
 
     return EnableGuests(guests)
 
@@ -129,7 +129,7 @@ def remove(c, guests):  # noqa: ARG001
 
       pvefleet ha.remove 100
     """
-    from pvefleet.ha.manage_resources import RemoveGuests
+    from pvefleet.features.ha.manage_resources import RemoveGuests
 
     return RemoveGuests(guests)
 
@@ -148,7 +148,7 @@ def disarm(_c, ignore=False):
 
       pvefleet ha.disarm
     """
-    from pvefleet.ha.disarm import DisarmHa
+    from pvefleet.features.ha.disarm import DisarmHa
 
     return DisarmHa("ignore" if ignore else "freeze")
 
@@ -169,8 +169,8 @@ def arm(c, off):
       pvefleet ha.arm
       pvefleet ha.arm --off pve03='power cables unplugged'
     """
-    from pvefleet.evidence.command import parse_off_statements
-    from pvefleet.ha.disarm import ArmHa
+    from pvefleet.cli.evidence.command import parse_off_statements
+    from pvefleet.features.ha.disarm import ArmHa
 
     return ArmHa(parse_off_statements(c.fleet, off))
 
@@ -190,7 +190,7 @@ def maintenance(c, switch):
 
       pvefleet ha.maintenance pve02 on
     """
-    from pvefleet.maintenance.command import maintenance as build_procedure
+    from pvefleet.features.maintenance.command import maintenance as build_procedure
 
     return build_procedure(c.fleet, switch)
 
@@ -210,8 +210,8 @@ def migrate(c, guest, to):
 
       pvefleet ha.migrate 100 pve03
     """
-    from pvefleet.migration.command import target
-    from pvefleet.migration.ha_migrate import MigrateGuest
+    from pvefleet.features.migration.command import target
+    from pvefleet.features.migration.ha_migrate import MigrateGuest
 
     return MigrateGuest(guest, target(c.fleet, to))
 
@@ -227,8 +227,8 @@ def relocate(c, guest, to):
 
       pvefleet ha.relocate 100 pve03
     """
-    from pvefleet.migration.command import target
-    from pvefleet.migration.ha_migrate import RelocateGuest
+    from pvefleet.features.migration.command import target
+    from pvefleet.features.migration.ha_migrate import RelocateGuest
 
     return RelocateGuest(guest, target(c.fleet, to))
 
@@ -261,8 +261,8 @@ def recover(c, guest, accept, way="", plan=False, yes=False):
       pvefleet ha.recover 100
       pvefleet ha.recover 100 --way keep --plan
     """
-    from pvefleet.app.change import ChangeOptions
-    from pvefleet.ha.recover_command import recover_resource
+    from pvefleet.cli.change import ChangeOptions
+    from pvefleet.features.ha.recover_command import recover_resource
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
     return recover_resource(c.fleet, guest, way=way, options=options)
@@ -293,8 +293,8 @@ def what_if(
       pvefleet ha.what-if --lost pve02
       pvefleet ha.what-if --add-rule db --guests 104,105 --apart --lost pve02
     """
-    from pvefleet.failover.what_if_command import run_what_if
-    from pvefleet.ha import rules_command
+    from pvefleet.features.failover.what_if_command import run_what_if
+    from pvefleet.features.ha import rules_command
 
     rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
     return run_what_if(c.fleet, lost=lost, drain=drain, rule=add_rule, request=rules_command.parse_rule_options(**rule))
@@ -318,7 +318,7 @@ def wizard(c, answers="", language="", plan=False, yes=False):
 
       pvefleet ha.wizard --plan
     """
-    from pvefleet.app.change import ChangeOptions
-    from pvefleet.wizards.ha_command import wizard as run_wizard
+    from pvefleet.cli.change import ChangeOptions
+    from pvefleet.features.wizards.ha_command import wizard as run_wizard
 
     return run_wizard(c.fleet, answers=answers, language=language, options=ChangeOptions(plan, yes, as_json=c.as_json))

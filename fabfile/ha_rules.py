@@ -1,7 +1,7 @@
 """The ``ha`` tasks for rules (Proxmox VE 9) and groups (Proxmox VE 8)."""
 
-from pvefleet.app.option_help import HA_RULE_HELP
-from pvefleet.app.task import fleet
+from pvefleet.cli.option_help import HA_RULE_HELP
+from pvefleet.cli.task import fleet
 
 
 @fleet(reads=True, local=True)
@@ -14,7 +14,7 @@ def rules(c):
     Exit codes: as for ha.status, counting only rules and unreadable sources.
     """
     from pvefleet.facts.pve.ha import HA
-    from pvefleet.ha.checks import ha_rules_report
+    from pvefleet.features.ha.checks import ha_rules_report
 
     return ha_rules_report(c.fleet.facts(HA))
 
@@ -29,7 +29,7 @@ def groups(c):
     Exit codes: as for ha.status, counting only groups and unreadable sources.
     """
     from pvefleet.facts.pve.ha import HA
-    from pvefleet.ha.checks import ha_groups_report
+    from pvefleet.features.ha.checks import ha_groups_report
 
     return ha_groups_report(c.fleet.facts(HA))
 
@@ -49,7 +49,7 @@ def add_rule(
       pvefleet ha.add-rule db-apart --guests 104,105 --apart --plan
       pvefleet ha.add-rule web --guests @tag-web --prefer pve03,pve01
     """
-    from pvefleet.ha import rules_command
+    from pvefleet.features.ha import rules_command
 
     rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
     return rules_command.add_rule(name, rules_command.parse_rule_options(**rule, comment=comment, off=off))
@@ -93,7 +93,7 @@ def set_rule(
       pvefleet ha.set-rule web --prefer pve02,pve01 --strict
       pvefleet ha.set-rule web --off
     """
-    from pvefleet.ha import rules_command
+    from pvefleet.features.ha import rules_command
 
     rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
     rule |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict, "off": off, "on": on}
@@ -108,7 +108,7 @@ def remove_rule(_c, name):
 
       pvefleet ha.remove-rule db-apart
     """
-    from pvefleet.ha.manage_rules import RemoveRule
+    from pvefleet.features.ha.manage_rules import RemoveRule
 
     return RemoveRule(name)
 
@@ -135,7 +135,7 @@ def add_group(_c, name, guests="", prefer="", avoid="", strict=False, failback="
 
       pvefleet ha.add-group web --guests 100,105 --prefer pve03,pve01
     """
-    from pvefleet.ha import rules_command
+    from pvefleet.features.ha import rules_command
 
     group = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
     return rules_command.add_group(name, rules_command.parse_rule_options(**group, comment=comment))
@@ -167,7 +167,7 @@ def set_group(
 
       pvefleet ha.set-group web --add-guests 106
     """
-    from pvefleet.ha import rules_command
+    from pvefleet.features.ha import rules_command
 
     group = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
     group |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict}
@@ -183,6 +183,6 @@ def remove_group(_c, name):
 
       pvefleet ha.remove-group web
     """
-    from pvefleet.ha.manage_groups import RemoveGroup
+    from pvefleet.features.ha.manage_groups import RemoveGroup
 
     return RemoveGroup(name)

@@ -1,7 +1,7 @@
 """Single nodes: log in, drain, reboot, confirm that a node is down, control its power."""
 
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import fleet
+from pvefleet.cli.scope import Targets
+from pvefleet.cli.task import fleet
 
 
 @fleet(
@@ -24,7 +24,7 @@ def prepare(c, key="", plan=False, yes=False):
 
       pvefleet node.prepare pve01 pve02 --plan
     """
-    from pvefleet.access.prepare.command import prepare as prepare_nodes
+    from pvefleet.features.access.prepare.command import prepare as prepare_nodes
 
     return prepare_nodes(c.fleet, key_file=key, plan=plan, yes=yes)
 
@@ -52,7 +52,7 @@ def install(c, file="", plan=False, yes=False):
       pvefleet node.install --plan
       pvefleet node.install pve01 pve02
     """
-    from pvefleet.agent.install_command import install as install_agent
+    from pvefleet.features.agent.install_command import install as install_agent
 
     return install_agent(c.fleet, file=file, plan=plan, yes=yes)
 
@@ -67,7 +67,7 @@ def uninstall(c, plan=False, yes=False):
 
       pvefleet node.uninstall pve01
     """
-    from pvefleet.agent.install_command import uninstall as uninstall_agent
+    from pvefleet.features.agent.install_command import uninstall as uninstall_agent
 
     return uninstall_agent(c.fleet, plan=plan, yes=yes)
 
@@ -82,10 +82,10 @@ def record(c, alerts=False):
     reachable, 20 failed on some nodes.
     """
     if alerts:
-        from pvefleet.agent.alert_command import send_due_alerts
+        from pvefleet.features.agent.alert_command import send_due_alerts
 
         return send_due_alerts(c.fleet)
-    from pvefleet.agent.record_command import record_black_boxes as write_recording
+    from pvefleet.features.agent.record_command import record_black_boxes as write_recording
 
     return write_recording(c.fleet)
 
@@ -103,7 +103,7 @@ def test_alert(c):
       pvefleet node.test-alert
       pvefleet node.test-alert pve02
     """
-    from pvefleet.agent.alert_test_command import send_test_alerts
+    from pvefleet.features.agent.alert_test_command import send_test_alerts
 
     return send_test_alerts(c.fleet)
 
@@ -128,7 +128,7 @@ def evidence(c, confirm="", reason=""):
 
       pvefleet node.evidence pve02
     """
-    from pvefleet.evidence.command import node_evidence
+    from pvefleet.cli.evidence.command import node_evidence
 
     return node_evidence(c.fleet, confirm=confirm, reason=reason)
 
@@ -162,7 +162,7 @@ def power(c, action, accept, confirm="", plan=False):
       pvefleet node.power pve02 off --plan
       pvefleet node.power pve02 on
     """
-    from pvefleet.node_power.command import node_power as run_power_action
+    from pvefleet.features.node_power.command import node_power as run_power_action
 
     return run_power_action(c.fleet, action, confirm=confirm, plan=plan, accept=accept)
 
@@ -179,7 +179,7 @@ def ssh(c, node):
       pvefleet node.ssh pve02
       pvefleet node.ssh pve02 -- uptime -p
     """
-    from pvefleet.access.shell.ssh_command import open_shell
+    from pvefleet.features.access.shell.ssh_command import open_shell
 
     return open_shell(c.fleet, node)
 
@@ -208,7 +208,7 @@ def drain(c, stop_rest=False, eject=False, suspend_rules=False):
       pvefleet node.drain pve02 --plan
       pvefleet node.drain pve02 --stop-rest
     """
-    from pvefleet.maintenance.drain_node import Drain
+    from pvefleet.features.maintenance.drain_node import Drain
 
     (target,) = c.fleet.targets
     return Drain(target.name, stop_rest=stop_rest, eject=eject, suspend_rules=suspend_rules)
@@ -225,7 +225,7 @@ def undrain(c):
 
       pvefleet node.undrain pve02
     """
-    from pvefleet.maintenance.command import undrain as build_procedure
+    from pvefleet.features.maintenance.command import undrain as build_procedure
 
     return build_procedure(c.fleet)
 
@@ -264,7 +264,7 @@ def reboot(c, stop_rest=False, eject=False, update=False, if_needed=False, suspe
       pvefleet node.reboot pve02 --plan
       pvefleet node.reboot pve01 pve02 pve03 --update --if-needed
     """
-    from pvefleet.maintenance.command import reboot as build_procedure
+    from pvefleet.features.maintenance.command import reboot as build_procedure
 
     return build_procedure(
         c.fleet, stop_rest=stop_rest, eject=eject, update=update, if_needed=if_needed, suspend_rules=suspend_rules
@@ -285,7 +285,7 @@ def update(c):
 
       pvefleet node.update pve01 pve02 pve03 --plan
     """
-    from pvefleet.maintenance.update_nodes import Update
+    from pvefleet.features.maintenance.update_nodes import Update
 
     return Update(tuple(target.name for target in c.fleet.targets))
 
@@ -308,7 +308,7 @@ def shutdown(c, stop_rest=False, eject=False):
 
       pvefleet node.shutdown pve02
     """
-    from pvefleet.maintenance.command import shutdown as build_procedure
+    from pvefleet.features.maintenance.command import shutdown as build_procedure
 
     return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject)
 
@@ -327,7 +327,7 @@ def check_boot(c):
 
       pvefleet node.check-boot pve02
     """
-    from pvefleet.diagnosis.boot_check.report import SECTIONS, boot_check_report
+    from pvefleet.features.diagnosis.boot_check.report import SECTIONS, boot_check_report
 
     return boot_check_report(c.fleet.facts(*SECTIONS), [target.name for target in c.fleet.targets])
 
@@ -345,8 +345,8 @@ def check_db(c):
 
       pvefleet node.check-db pve02
     """
-    from pvefleet.facts.database.check import DATABASE_CHECK
-    from pvefleet.recovery.database.report import database_report
+    from pvefleet.features.recovery.database.report import database_report
+    from pvefleet.features.recovery.sources.database_check import DATABASE_CHECK
 
     return database_report(c.fleet.facts(DATABASE_CHECK), [target.name for target in c.fleet.targets])
 
@@ -377,7 +377,7 @@ def repair_db(c, off, backup="", salvage=False, passphrase_file=""):
       pvefleet node.repair-db pve02 --plan
       pvefleet node.repair-db pve01 --off pve02=burnt --backup pve01.tar.gz.enc
     """
-    from pvefleet.recovery.database.command import build_repair
+    from pvefleet.features.recovery.database.command import build_repair
 
     return build_repair(c.fleet, backup=backup, salvage=salvage, off=tuple(off), passphrase_file=passphrase_file)
 
@@ -412,7 +412,7 @@ def restore(c, node, backup="", passphrase_file="", nic=None, keep_network=False
       pvefleet node.restore pve02 pve02.tar.gz.enc --plan
       pvefleet node.restore pve02
     """
-    from pvefleet.recovery.node_restore.command import restore_request
+    from pvefleet.features.recovery.node_restore.command import restore_request
 
     return restore_request(
         c.fleet,
@@ -454,6 +454,6 @@ def why(c, last="5", boot="1"):
       pvefleet node.why pve02 --html > outage.html
       pvefleet node.why pve02 --record outage
     """
-    from pvefleet.diagnosis.reboot_cause.command import node_why
+    from pvefleet.features.diagnosis.reboot_cause.command import node_why
 
     return node_why(c.fleet, last=last, boot=boot)

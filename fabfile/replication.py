@@ -1,7 +1,7 @@
 """Manage storage replication jobs and their replicas."""
 
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import fleet
+from pvefleet.cli.scope import Targets
+from pvefleet.cli.task import fleet
 
 
 @fleet(
@@ -30,7 +30,7 @@ def status(c, guests="@all", problems=False):
       pvefleet replication.status 100,web*
       pvefleet -H pve01 replication.status
     """
-    from pvefleet.replication.report_command import replication_status
+    from pvefleet.features.replication.report_command import replication_status
 
     return replication_status(c.fleet, guests, problems=problems)
 
@@ -43,7 +43,7 @@ def list_(c):
     Exit codes: as replication.status, but only the configuration is checked.
     """
     from pvefleet.facts.guests.replication import REPLICATION
-    from pvefleet.replication.job_list import replication_list
+    from pvefleet.features.replication.job_list import replication_list
 
     return replication_list(c.fleet.facts(REPLICATION))
 
@@ -59,7 +59,7 @@ def log(c, job=""):
 
       pvefleet replication.log 100-0
     """
-    from pvefleet.replication.report_command import read_log
+    from pvefleet.features.replication.report_command import read_log
 
     return read_log(c.fleet, job)
 
@@ -85,7 +85,7 @@ def explain_schedule(c, schedule, zone="", count="5"):
 
       pvefleet replication.explain-schedule 'mon..fri 22' --zone Europe/Paris
     """
-    from pvefleet.replication.report_command import explain
+    from pvefleet.features.replication.report_command import explain
 
     return explain(c.fleet.environment, schedule, zone, count)
 
@@ -116,7 +116,7 @@ def create(c, guest, target, schedule="", rate="", comment=""):
       pvefleet replication.create 100 pve02 --plan
       pvefleet replication.create 100 pve02 --schedule 'mon..fri 8:0/5' --rate 50
     """
-    from pvefleet.replication import jobs_command as replication_jobs
+    from pvefleet.features.replication import jobs_command as replication_jobs
 
     return replication_jobs.create(c.fleet, guest, target, schedule=schedule, rate=rate, comment=comment)
 
@@ -141,7 +141,7 @@ def update(c, job, schedule="", rate="", comment=None):
 
       pvefleet replication.update 100-0 --rate none
     """
-    from pvefleet.replication import jobs_command as replication_jobs
+    from pvefleet.features.replication import jobs_command as replication_jobs
 
     return replication_jobs.update(c.fleet, job, schedule=schedule, rate=rate, comment=comment)
 
@@ -161,7 +161,7 @@ def schedule(c, job, text):
 
       pvefleet replication.schedule 100-0 '*/5'
     """
-    from pvefleet.replication import jobs_command as replication_jobs
+    from pvefleet.features.replication import jobs_command as replication_jobs
 
     return replication_jobs.update(c.fleet, job, schedule=text, rate="", comment=None)
 
@@ -183,7 +183,7 @@ def enable(_c, job):
 
       pvefleet replication.enable 100-0 --plan
     """
-    from pvefleet.replication.update import EnableJob
+    from pvefleet.features.replication.update import EnableJob
 
     return EnableJob(job)
 
@@ -205,7 +205,7 @@ def disable(_c, job):
       pvefleet replication.disable 100-0
       pvefleet replication.disable 100-0,101-0,102-1
     """
-    from pvefleet.replication.update import DisableJob
+    from pvefleet.features.replication.update import DisableJob
 
     return DisableJob(job)
 
@@ -233,7 +233,7 @@ def delete(_c, job, keep=False, forget=False):
       pvefleet replication.delete 100-0 --plan
       pvefleet replication.delete 100-0 --keep
     """
-    from pvefleet.replication import jobs_command as replication_jobs
+    from pvefleet.features.replication import jobs_command as replication_jobs
 
     return replication_jobs.delete(job, keep=keep, forget=forget)
 
@@ -255,7 +255,7 @@ def run(_c, job):
 
       pvefleet replication.run 100-0
     """
-    from pvefleet.replication.run import RunJob
+    from pvefleet.features.replication.run import RunJob
 
     return RunJob(job)
 
@@ -282,6 +282,6 @@ def apply(c, file, prune=False):
 
       pvefleet replication.apply copies.toml --plan
     """
-    from pvefleet.replication import jobs_command as replication_jobs
+    from pvefleet.features.replication import jobs_command as replication_jobs
 
     return replication_jobs.apply(c.fleet, file, prune=prune)

@@ -1,6 +1,6 @@
 """List, resume, undo and abort runs (recorded changes)."""
 
-from pvefleet.app.task import fleet
+from pvefleet.cli.task import fleet
 
 _YES = "Answer yes to a y/N question."
 _PLAN = "Show the remaining steps and their impact, and exit: 0 if they can run, 3 if they are refused."
@@ -17,7 +17,7 @@ def list_(c):
 
       pvefleet run.list --json
     """
-    from pvefleet.app.runs import list_runs
+    from pvefleet.cli.runs import list_runs
 
     return list_runs(c.fleet)
 
@@ -32,7 +32,7 @@ def show(c, run=""):
       pvefleet run.show
       pvefleet run.show 20261125-0213
     """
-    from pvefleet.app.runs import show_run
+    from pvefleet.cli.runs import show_run
 
     return show_run(c.fleet, run)
 
@@ -46,7 +46,7 @@ def report(c, run=""):
 
       pvefleet run.report 20261125-0213 --html > run.html
     """
-    from pvefleet.app.run_timeline import report_run
+    from pvefleet.cli.run_timeline import report_run
 
     return report_run(c.fleet, run)
 
@@ -78,8 +78,8 @@ def resume(c, run="", yes=False, confirm="", accept=None, plan=False):
 
       pvefleet run.resume 20261125-021304-7f3a
     """
-    from pvefleet.app.change import ChangeOptions
-    from pvefleet.app.runs import resume_run
+    from pvefleet.cli.change import ChangeOptions
+    from pvefleet.cli.runs import resume_run
 
     options = ChangeOptions(plan=plan, yes=yes, confirm=confirm, accept=tuple(accept or ()), as_json=c.as_json)
     return resume_run(c.fleet, run, options, c.commands)
@@ -96,8 +96,8 @@ def undo(c, run="", yes=False, confirm="", plan=False):
 
       pvefleet run.undo 20261125-021304-7f3a
     """
-    from pvefleet.app.change import ChangeOptions
-    from pvefleet.app.runs import undo_run
+    from pvefleet.cli.change import ChangeOptions
+    from pvefleet.cli.runs import undo_run
 
     return undo_run(c.fleet, run, ChangeOptions(plan=plan, yes=yes, confirm=confirm, as_json=c.as_json))
 
@@ -111,7 +111,7 @@ def pause(c, run):
 
       pvefleet run.pause 20261125-021304-7f3a
     """
-    from pvefleet.app.runs import pause_run
+    from pvefleet.cli.runs import pause_run
 
     return pause_run(c.fleet, run)
 
@@ -139,7 +139,7 @@ def clean(c, run="", yes=False, off=None, plan=False):
 
       pvefleet run.clean
     """
-    from pvefleet.app.change import ChangeOptions
-    from pvefleet.app.runs import clean_run
+    from pvefleet.cli.change import ChangeOptions
+    from pvefleet.cli.runs import clean_run
 
     return clean_run(c.fleet, run, ChangeOptions(plan=plan, yes=yes, as_json=c.as_json), off=off or ())

@@ -1,6 +1,6 @@
 """Find, run, print and rehearse recovery runbooks."""
 
-from pvefleet.app.task import fleet
+from pvefleet.cli.task import fleet
 
 _NAME = {"name": "Name of the runbook, or path to its file."}
 _SET = {"set": "Set a parameter: NAME=VALUE. Repeatable."}
@@ -18,7 +18,7 @@ def list_(c, language=""):
 
       pvefleet runbook.list
     """
-    from pvefleet.runbooks.list_show_print_command import list_runbooks
+    from pvefleet.features.runbooks.list_show_print_command import list_runbooks
 
     return list_runbooks(c.fleet, language)
 
@@ -32,7 +32,7 @@ def show(c, name, set, accept, language=""):
 
       pvefleet runbook.show lost-node --set node=pve02
     """
-    from pvefleet.runbooks.list_show_print_command import show_runbook as filled
+    from pvefleet.features.runbooks.list_show_print_command import show_runbook as filled
 
     return filled(c.fleet, name, settings=set, language=language, accept=accept)
 
@@ -63,8 +63,8 @@ def run(c, name, set, accept, language="", plan=False, yes=False):
       pvefleet runbook.run lost-node
       pvefleet runbook.run guest-from-backup --set guest=100 --plan
     """
-    from pvefleet.app.change import ChangeOptions
-    from pvefleet.runbooks.run_command import run_runbook as follow
+    from pvefleet.cli.change import ChangeOptions
+    from pvefleet.features.runbooks.run_command import run_runbook as follow
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
     return follow(c.fleet, c.commands, name, settings=set, language=language, options=options)
@@ -89,7 +89,7 @@ def print_(c, name, set, accept, language=""):
       pvefleet runbook.print lost-node --html > lost-node.html
       pvefleet runbook.print split-brain --language fr
     """
-    from pvefleet.runbooks.list_show_print_command import printable_runbook
+    from pvefleet.features.runbooks.list_show_print_command import printable_runbook
 
     return printable_runbook(c.fleet, name, settings=set, language=language, accept=accept)
 
@@ -113,7 +113,7 @@ def lint(c, name=""):
 
       pvefleet runbook.lint
     """
-    from pvefleet.runbooks.lint_command import lint_runbooks as look
+    from pvefleet.features.runbooks.lint_command import lint_runbooks as look
 
     return look(c.fleet, c.commands, name)
 
@@ -131,7 +131,7 @@ def rehearse(c, name, set):
 
       pvefleet runbook.rehearse lost-node --set node=pve02
     """
-    from pvefleet.runbooks.rehearse_command import rehearse_runbook as on_a_lab
+    from pvefleet.features.runbooks.rehearse_command import rehearse_runbook as on_a_lab
 
     return on_a_lab(c.fleet, c.commands, name, set)
 
@@ -162,7 +162,7 @@ def drill(c, lost="", backups="", map_storage=None, map_bridge=None, config_back
       pvefleet runbook.drill --html > drill.html
       pvefleet -H @dr runbook.drill --lost prod
     """
-    from pvefleet.runbooks.drill_command import run_drill
+    from pvefleet.features.runbooks.drill_command import run_drill
 
     return run_drill(
         c.fleet,

@@ -1,6 +1,6 @@
 """Manage snapshots of VMs and containers."""
 
-from pvefleet.app.task import fleet
+from pvefleet.cli.task import fleet
 
 _WAIT = "Maximum seconds to wait for a guest that is locked or being replicated. Other guests are not delayed."
 
@@ -27,7 +27,7 @@ def list_(c, guests="@all"):
       pvefleet snapshot.list @tag-prod
       pvefleet snapshot.list @all,-900-999 --json
     """
-    from pvefleet.snapshots.list_command import list_snapshots
+    from pvefleet.features.snapshots.list_command import list_snapshots
 
     return list_snapshots(c.fleet, guests)
 
@@ -64,7 +64,7 @@ def create(c, guests, name, label="", description="", ram=False, only_running=Fa
       pvefleet snapshot.create 100 before-upgrade --description "8.4 to 9.2"
       pvefleet snapshot.create @running,-@tag-nosnap auto --plan
     """
-    from pvefleet.snapshots import command as snapshot_create
+    from pvefleet.features.snapshots import command as snapshot_create
 
     return snapshot_create.create(
         c.fleet,
@@ -99,7 +99,7 @@ def delete(c, guests, name, wait="600"):
       pvefleet snapshot.delete @all before-upgrade
       pvefleet snapshot.delete 100 half --accept SNT-W-0006='its task was killed'
     """
-    from pvefleet.snapshots import command as snapshots
+    from pvefleet.features.snapshots import command as snapshots
 
     return snapshots.delete(c.fleet, guests, name, wait=wait)
 
@@ -153,8 +153,8 @@ def prune(
       pvefleet snapshot.prune @all --keep-daily 7 --keep-weekly 4
       pvefleet snapshot.prune @all --older-than 30d --match 'before-*' --apply
     """
-    from pvefleet.snapshots import command as snapshots
-    from pvefleet.snapshots.delete_checks import Series
+    from pvefleet.features.snapshots import command as snapshots
+    from pvefleet.features.snapshots.delete_checks import Series
 
     numbers = {
         "last": keep_last,
@@ -188,7 +188,7 @@ def apply(c, label):
       pvefleet snapshot.apply daily
       pvefleet snapshot.apply daily --plan
     """
-    from pvefleet.snapshots import command as snapshots
+    from pvefleet.features.snapshots import command as snapshots
 
     return snapshots.apply(c.fleet, label)
 
@@ -219,7 +219,7 @@ def rollback(c, guest, name, start=False, wait="600"):
       pvefleet snapshot.rollback web01 before-upgrade --start \\
         --confirm 'web01 before-upgrade'
     """
-    from pvefleet.snapshots import command as snapshots
+    from pvefleet.features.snapshots import command as snapshots
 
     return snapshots.rollback(c.fleet, guest, name, start=start, wait=wait)
 
@@ -240,7 +240,7 @@ def unlock(c, guest):
 
       pvefleet snapshot.unlock 100
     """
-    from pvefleet.snapshots import command as snapshots
+    from pvefleet.features.snapshots import command as snapshots
 
     return snapshots.unlock(c.fleet, guest)
 
@@ -266,7 +266,7 @@ def config(c, guest, name, diff=False):
       pvefleet snapshot.config 100 before-upgrade --diff
     """
     from pvefleet.facts.guests.configs import GUEST_CONFIGS, with_named_items
-    from pvefleet.snapshots.config import snapshot_config
+    from pvefleet.features.snapshots.config import snapshot_config
 
     return snapshot_config(c.fleet.facts(GUEST_CONFIGS, with_named_items(guest=guest)), guest, name, diff=diff)
 
@@ -287,6 +287,6 @@ def orphans(c, guests="@all"):
 
       pvefleet snapshot.orphans
     """
-    from pvefleet.snapshots.list_command import list_orphans
+    from pvefleet.features.snapshots.list_command import list_orphans
 
     return list_orphans(c.fleet, guests)

@@ -6,14 +6,14 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from pvefleet.app.process import set_up_process
+from pvefleet.cli.process import set_up_process
 from pvefleet.core.errors import ExitCode
-from pvefleet.fleet.paths import project_root
+from pvefleet.transport.paths import project_root
 
 if TYPE_CHECKING:
     from invoke import Collection
 
-    from pvefleet.app.program import Program
+    from pvefleet.cli.program import Program
 
 
 def main() -> None:
@@ -36,20 +36,20 @@ def _run(program: Callable[[], Program]) -> None:
 
 
 def _ssh_program() -> Program:
-    from pvefleet.app.ssh_program import SshProgram
+    from pvefleet.cli.ssh_program import SshProgram
 
     return SshProgram(_all_tasks)
 
 
 def _node_program() -> Program:
-    from pvefleet.app.program import NodeProgram
+    from pvefleet.cli.program import NodeProgram
 
     return NodeProgram(_operator_tasks)
 
 
 def _all_tasks() -> Collection:
     """Return the operator's tasks. Add the lab's tasks, which load slowly, unless only operator tasks are named."""
-    from pvefleet.app.command_line import SHORT_NAMES
+    from pvefleet.cli.command_line import SHORT_NAMES
 
     tasks, tokens = _operator_tasks(), sys.argv[1:]
     nouns = {*tasks.collections, *tasks.tasks, *SHORT_NAMES}
@@ -60,7 +60,7 @@ def _all_tasks() -> Collection:
         tasks.add_collection(ns)
     if not names_task:
         from lab.cli import demo_task
-        from pvefleet.fleet.environment import current_environment
+        from pvefleet.transport.environment import current_environment
 
         launch_command = sys.orig_argv[: len(sys.orig_argv) - len(sys.argv) + 1]
         tasks.add_task(demo_task(launch_command, current_environment().state_directory))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from pvefleet.status.acceptance_command import run_conformance_suite
+from pvefleet.features.status.acceptance_command import run_conformance_suite
 
 if __name__ == "__main__":
     run_conformance_suite(sys.argv[1:])

@@ -18,28 +18,28 @@ if sys.platform == "win32":
 from invoke import Collection, Task
 
 import pvefleet.parsers  # noqa: F401 - must come first: the other modules import the package that it loads
-from pvefleet.access.shell.report import ExecReport
-from pvefleet.app.change import ChangeOptions
-from pvefleet.app.library import call_task, find_task
-from pvefleet.app.on_node import empty_fleet
-from pvefleet.app.operator_task import OperatorTask, mount_tasks
-from pvefleet.app.scope import CLUSTER_VARIABLE, default_cluster, with_default_cluster
-from pvefleet.cluster.runs.list_report import RunListReport
-from pvefleet.cluster.runs.report import PlanReport, RunReport
+from pvefleet.cli.change import ChangeOptions
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.library import call_task, find_task
+from pvefleet.cli.on_node import empty_fleet
+from pvefleet.cli.operator_task import OperatorTask, mount_tasks
+from pvefleet.cli.scope import CLUSTER_VARIABLE, default_cluster, with_default_cluster
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
-from pvefleet.fleet.bundled import import_bundled
-from pvefleet.fleet.environment import current_environment
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.inventory import load_inventory
-from pvefleet.fleet.paths import require_hosts_toml
+from pvefleet.engine.reports.run_list import RunListReport
+from pvefleet.engine.reports.runs import PlanReport, RunReport
+from pvefleet.features.access.shell.report import ExecReport
+from pvefleet.transport.bundled import import_bundled
+from pvefleet.transport.environment import current_environment
+from pvefleet.transport.inventory import load_inventory
+from pvefleet.transport.paths import require_hosts_toml
 
 if TYPE_CHECKING:
-    from pvefleet.guests.report import GuestListReport
-    from pvefleet.ha.report import HaReport
-    from pvefleet.replication.report import ReplicationReport
-    from pvefleet.snapshots.report import SnapshotListReport
-    from pvefleet.status.check_report import CheckReport
-    from pvefleet.status.report import StatusReport
+    from pvefleet.features.guests.report import GuestListReport
+    from pvefleet.features.ha.report import HaReport
+    from pvefleet.features.replication.report import ReplicationReport
+    from pvefleet.features.snapshots.report import SnapshotListReport
+    from pvefleet.features.status.check_report import CheckReport
+    from pvefleet.features.status.report import StatusReport
 
 __all__ = [
     "Cluster",

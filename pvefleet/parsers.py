@@ -16,7 +16,7 @@ import sys
 from importlib import import_module
 from typing import Any
 
-from pvefleet.fleet.bundled import import_bundled
+from pvefleet.transport.bundled import import_bundled
 
 _package = import_bundled("parsers", "parsers")
 _modules = {name: import_module(f"parsers.{name}") for name in (*_package.names(), "errors")}

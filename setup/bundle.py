@@ -10,7 +10,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
 
-from pvefleet.agent.single_file import EARLIEST, build  # noqa: E402
+from pvefleet.features.agent.single_file import EARLIEST, build  # noqa: E402
 
 
 def main(target: Path) -> None:

@@ -24,9 +24,9 @@ sys.path.insert(0, str(ROOT))
 import bundle  # noqa: E402
 from man_page import man_page  # noqa: E402
 
-from pvefleet.agent import installation, single_file  # noqa: E402
-from pvefleet.app.completion_scripts import packaged_script  # noqa: E402
+from pvefleet.cli.completion_scripts import packaged_script  # noqa: E402
 from pvefleet.core.release import VERSION  # noqa: E402
+from pvefleet.features.agent import installation, single_file  # noqa: E402
 
 PROGRAM = "usr/bin/pvefleet"
 MAINTAINER = "pvefleet maintainers <maintainers@pvefleet.invalid>"
@@ -137,7 +137,9 @@ def _installed_files(version: str, timestamp: int) -> dict[str, bytes]:
         "usr/share/doc/pvefleet/changelog.gz": _gzip(changelog.encode()),
         "usr/share/doc/pvefleet/CHANGELOG.md.gz": _gzip((ROOT / "CHANGELOG.md").read_bytes()),
         "usr/share/doc/pvefleet/copyright": _copyright(date.year).encode(),
-        "usr/share/pvefleet/prometheus-alerts.yml": (ROOT / "pvefleet/status/prometheus-alerts.yml").read_bytes(),
+        "usr/share/pvefleet/prometheus-alerts.yml": (
+            ROOT / "pvefleet/features/status/prometheus-alerts.yml"
+        ).read_bytes(),
     }
 
 

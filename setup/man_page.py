@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 from inspect import cleandoc
 
 from fabfile import ns
-from pvefleet.app.overview import overview
-from pvefleet.app.task_list import TaskHelpReport, task_help
+from pvefleet.cli.overview import overview
+from pvefleet.cli.task_list import TaskHelpReport, task_help
 from pvefleet.core.release import VERSION
 
 _CORE_OPTIONS = ("hosts", "identity", "connect-timeout", "alone")

@@ -79,8 +79,8 @@ def pytest_cmdline_main() -> Generator[None, int, int]:
         code = yield
         return code
     finally:
-        if "pvefleet.views.ending" in sys.modules:
-            from pvefleet.views import ending
+        if "pvefleet.cli.views.ending" in sys.modules:
+            from pvefleet.cli.views import ending
 
             ending.set_exit_code(int(code))
 

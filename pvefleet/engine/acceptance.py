@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.findings.catalogue import requires_subject_to_accept
+from pvefleet.core.findings.failover import TARGET_NOT_VERIFIED
+from pvefleet.core.findings.guest_power import GUEST_MAY_RUN_ELSEWHERE
+from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD
+from pvefleet.core.findings.snapshots import DELETION_BLOCKERS_UNKNOWN
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.subject import same_subject
-from pvefleet.findings.catalogue import requires_subject_to_accept
-from pvefleet.findings.failover import TARGET_NOT_VERIFIED
-from pvefleet.findings.guest_power import GUEST_MAY_RUN_ELSEWHERE
-from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
-from pvefleet.findings.snapshots import DELETION_BLOCKERS_UNKNOWN
+from pvefleet.engine.reports.runs import TakenRisk
 
 SLOW_SOURCE_CODES = (TARGET_NOT_VERIFIED, REQUIRED_SOURCE_UNREAD, DELETION_BLOCKERS_UNKNOWN)
 """The acceptable findings about a source that timed out. Accepting one is no mistake if the source answers."""

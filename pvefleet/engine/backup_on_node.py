@@ -25,7 +25,7 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
-from pvefleet.node_runtime.durable_files import sync_path
+from pvefleet.core.node_runtime.durable_files import sync_path
 
 FOLDER = Path("/var/lib/pvefleet/backups")
 DATABASE = Path("/var/lib/pve-cluster/config.db")

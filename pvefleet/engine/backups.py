@@ -7,12 +7,12 @@ from typing import Any
 
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult, Node
+from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
-from pvefleet.node_runtime.programs import python_program
 
 _BACKUP_TIMEOUT = 60.0
 _CALL = "import sys\nprint(json.dumps(keep(sys.argv[1], sys.argv[2], *map(int, sys.argv[3:]))))\n"

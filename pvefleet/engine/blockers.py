@@ -6,11 +6,11 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.runs.report import CLOSED, RunReport, RunState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import AWAITED, Entry, last_epoch
+from pvefleet.engine.reports.runs import CLOSED, RunReport, RunState
 from pvefleet.engine.state_machine import Stopped
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads

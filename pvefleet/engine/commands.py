@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pvefleet.node_runtime.programs import python_program
+from pvefleet.core.node_runtime.programs import python_program
 
 REFUSED = 75
 """Exit status (EX_TEMPFAIL) with which a pvefleet script reports that it made no change. Its last line says why."""

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from pvefleet.core.comments import EXISTING, CommentAction, CommentOwner
+from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
-from pvefleet.node_runtime.programs import python_program
 
 _PROGRAM = ("python3", "-ISB", "-", "/etc/pve", f"{BASE}/lease")
 
@@ -20,7 +20,7 @@ def with_comments(command: Command, action: CommentAction, owner: CommentOwner, 
     return replace(
         command,
         argv=(*_PROGRAM, action, owner, ",".join(names), "--", *command.argv),
-        stdin=python_program("pvefleet.node_runtime.comments").encode(),
+        stdin=python_program("pvefleet.core.node_runtime.comments").encode(),
         public_stdin=True,
         note=command.shown,
     )

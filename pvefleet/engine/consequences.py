@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 from typing import Protocol
 
 from parsers.ha_resources_cfg import HaResource
-from pvefleet.cluster.ha_model import HaModel
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
-from pvefleet.model.ownership import Place
+from pvefleet.model.guests.ownership import Place
+from pvefleet.model.ha.state import HaModel
 
 
 @dataclass(frozen=True, slots=True)

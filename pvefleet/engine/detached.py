@@ -2,7 +2,7 @@
 
 Proxmox VE aborts a task at its next output line if the reader has disappeared. In a unit the task always finishes, and
 :mod:`pvefleet.facts.runs.detached` reads the result. The step's own checks decide about success; with
-:func:`pvefleet.cluster.runs.detached_tasks.not_failed` the step stops waiting as soon as the task has failed.
+:func:`pvefleet.model.runs.detached_tasks.not_failed` the step stops waiting as soon as the task has failed.
 """
 
 from __future__ import annotations

@@ -4,9 +4,21 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.findings import ceph, certificates, config, ha, health, links, node, output, pmxcfs, quorum, replication
-from pvefleet.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
-from pvefleet.findings.storage import STORAGE_NOT_ONLINE
+from pvefleet.core.findings import (
+    ceph,
+    certificates,
+    config,
+    ha,
+    health,
+    links,
+    node,
+    output,
+    pmxcfs,
+    quorum,
+    replication,
+)
+from pvefleet.core.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
+from pvefleet.core.findings.storage import STORAGE_NOT_ONLINE
 
 END_OF_RUN = "end of run"
 """A value of :attr:`Expected.until` that is no step's id."""

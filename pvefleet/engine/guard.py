@@ -19,6 +19,8 @@ from math import inf
 
 from pvefleet.core import failure_reason
 from pvefleet.core.native_errors import specific_reason
+from pvefleet.core.node_runtime.revert_timer import FIRED
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine import queued_tasks
 from pvefleet.engine.commands import REFUSED, Command, with_hidden_input
 from pvefleet.engine.journal import CLOSED_PATTERN
@@ -26,8 +28,6 @@ from pvefleet.facts.agent.alerts import SETTINGS_FILE
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.runs.held_run import HAS_LEASE, VOID_LEASE
 from pvefleet.facts.task_logs import WITHOUT_OPTIONS
-from pvefleet.node_runtime.revert_timer import FIRED
-from pvefleet.node_runtime.scripts import shell_script
 
 _EXIT_LINE = re.compile(r"exit (\d+)")
 _IDLE_TIMES = re.compile(r"([\d.]+) ([\d.]+)")

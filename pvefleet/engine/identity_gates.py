@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.object_states import ObjectState, Observation, is_same, observe_objects, sections_to_add, state_of
 from pvefleet.engine.steps import ActionStep, Step, commands_of
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 
 @dataclass

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
-from pvefleet.cluster.runs.report import CLOSED, RunState, TakenRisk
-from pvefleet.cluster.runs.step_failure import StepFailure
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint
 from pvefleet.engine.codec import BadJournal, decode, encode
+from pvefleet.engine.reports.runs import CLOSED, RunState, TakenRisk
+from pvefleet.engine.reports.step_failure import StepFailure
 from pvefleet.engine.state_machine import COMPLETED_PHASES, History, Phase
 
 FORMAT = 2

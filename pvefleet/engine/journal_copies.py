@@ -16,7 +16,6 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from pvefleet.cluster.runs.report import CLOSED
 from pvefleet.core.errors import NotUnderstood, OutcomeUnknown
 from pvefleet.core.fingerprint import (
     UNKNOWN_FINGERPRINT,
@@ -27,6 +26,7 @@ from pvefleet.core.fingerprint import (
     read_fingerprint,
 )
 from pvefleet.core.node import Node
+from pvefleet.core.node_runtime.revert_timer import FIRED
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
 from pvefleet.engine.codec import BadJournal, T, decode
@@ -41,9 +41,9 @@ from pvefleet.engine.journal import (
     read_header,
     run_state,
 )
+from pvefleet.engine.reports.runs import CLOSED
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.runs.held_run import FiredTimer, read_fired_timer
-from pvefleet.node_runtime.revert_timer import FIRED
 
 _READ_TIMEOUT = 15.0
 _CLUSTER = re.compile(rb'"cluster":"([^"]*)"(?:,"fingerprint":\{"authkey":"([0-9a-f]*)")?')

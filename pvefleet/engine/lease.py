@@ -12,6 +12,7 @@ from math import inf
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import NodeError, NodeUnfit, NotNow
+from pvefleet.core.findings.storage import DISK_FULL, ROOT_READ_ONLY
 from pvefleet.core.fingerprint import (
     UNKNOWN_FINGERPRINT,
     ClusterComparison,
@@ -26,7 +27,6 @@ from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.run_context import OnNodes
-from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
 
 NO_CLUSTER_LOCK = "no node is quorate, so this run took no lock in /etc/pve; only per-node leases block other changes"
 _TIMEOUT = 10.0

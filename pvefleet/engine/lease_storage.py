@@ -10,15 +10,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from pvefleet.cluster.runs.report import GuestMove, PlannedStep, PlanReport
-from pvefleet.cluster.runs.storage import run_storage_finding
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
+from pvefleet.core.findings.storage import DISK_FULL, ROOT_READ_ONLY
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import GuestMove, PlannedStep, PlanReport
 from pvefleet.engine.steps import Step, commands_of
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
+from pvefleet.model.runs.storage import run_storage_finding
 
 _REQUIRED = "so the node cannot store the lease and the journal of this run"
 _LEFT_OUT = "so this run leaves the node out; no step acts there"

@@ -8,7 +8,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.guest_identity import identity_of, is_same_guest
+from pvefleet.core.node_runtime.allow_list.guests import check_guest_line
+from pvefleet.core.node_runtime.allow_list.lines import WITHHELD, placeholder, without_digits
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.journal import OBJECTS, Entry
 from pvefleet.engine.steps import Step, commands_of
@@ -22,10 +23,9 @@ from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guests.identity import identity_of, is_same_guest
+from pvefleet.model.guests.ownership import guest_list_of, reported_owner
 from pvefleet.model.names import node_names
-from pvefleet.model.ownership import guest_list_of, reported_owner
-from pvefleet.node_runtime.allow_list.guests import check_guest_line
-from pvefleet.node_runtime.allow_list.lines import WITHHELD, placeholder, without_digits
 
 _CHANGED_BY_RUNS = ("lock", "parent", "onboot", "unused", "meta")
 """The guest options that a run's own earlier steps and failed attempts change."""

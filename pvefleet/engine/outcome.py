@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from pvefleet.cluster.runs.report import CLOSED, STUCK, RunState
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.reports.runs import CLOSED, STUCK, RunState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 

@@ -8,32 +8,32 @@ from functools import partial
 from itertools import dropwhile
 from typing import Any, TypeVar
 
-from pvefleet.cluster import identity
-from pvefleet.cluster.advice.cautions import with_caution
-from pvefleet.cluster.advice.prerequisites import with_prerequisite
-from pvefleet.cluster.runs.report import PlannedStep, PlanReport
-from pvefleet.cluster.unread_sources import findings_until_unread, plan_timeout_findings
-from pvefleet.cluster.unreplicated import begins_with_protection, power_on_findings
-from pvefleet.cluster.verdict import Verdict, first_unmet
 from pvefleet.core.advice import Fix, next_steps, remark, suggest, with_safe_end
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.findings.failover import MIGRATION_FACTS_UNREAD
+from pvefleet.core.findings.guests import IMPORT_PENDING
+from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
+from pvefleet.core.findings.quorum import SPLIT_BRAIN
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import lease_storage, quorum_gains, split_brain, unreplicated_data, write_checks
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.lanes import Lane, steps_of
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import NothingToDo, Procedure, SafetyCritical
+from pvefleet.engine.reports.runs import PlannedStep, PlanReport
 from pvefleet.engine.run_context import Clock
 from pvefleet.engine.steps import DecisionStep, Step, actions_in, commands_of, is_hidden_if_done
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, Unread, observations_in
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.facts.section import Reads
-from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
-from pvefleet.findings.guests import IMPORT_PENDING
-from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
-from pvefleet.findings.quorum import SPLIT_BRAIN
+from pvefleet.model.advice.cautions import with_caution
+from pvefleet.model.advice.prerequisites import with_prerequisite
+from pvefleet.model.nodes import identity
+from pvefleet.model.replicas.unreplicated import begins_with_protection, power_on_findings
+from pvefleet.model.unread_sources import findings_until_unread, plan_timeout_findings
+from pvefleet.model.verdict import Verdict, first_unmet
 
 _RETRY_TIMEOUT = 4.0
 """Seconds for which planning retries a transient refusal. A link that missed one ping has recovered by then."""

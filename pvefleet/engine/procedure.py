@@ -7,13 +7,13 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import ClassVar, Generic, TypeVar
 
-from pvefleet.cluster.runs.report import Details
 from pvefleet.core.advice import NextStep
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts

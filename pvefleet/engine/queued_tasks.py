@@ -6,10 +6,10 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.engine import tasks_on_node
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import Step, commands_of
-from pvefleet.node_runtime.programs import python_program
 
 _SUBMIT_TIMEOUT = 20
 """The timeout for submitting the tasks. It does not include their time in the queue."""

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.finding import Finding
+from pvefleet.core.findings.standby import STANDBY_NOT_CHECKED
 from pvefleet.engine.acceptance import Accept, assess_risks
 from pvefleet.engine.consequences import QuorumGain
+from pvefleet.engine.reports.runs import TakenRisk
 from pvefleet.engine.steps import Step, actions_in
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads, Section
-from pvefleet.findings.standby import STANDBY_NOT_CHECKED
 
 ACCEPTABLE_CODES: tuple[str, ...] = (STANDBY_NOT_CHECKED,)
 """The risks of a start that the operator can accept, besides a source that has timed out."""

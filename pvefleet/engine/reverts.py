@@ -6,14 +6,14 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.runs.report import RunState
-from pvefleet.cluster.verdict import MET, Verdict, first_unmet
 from pvefleet.engine.journal import Entry, step_history
 from pvefleet.engine.lanes import Lane
+from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.state_machine import COMPLETED_PHASES, History, Phase
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep, actions_in
 from pvefleet.engine.timeline import unix_time
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.verdict import MET, Verdict, first_unmet
 
 _DELAYED_EFFECT_SECONDS = 60
 """A delayed command that has shown no effect this long after its intent is assumed not to have run."""

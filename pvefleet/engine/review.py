@@ -6,14 +6,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.cluster.runs.report import RunState
-from pvefleet.cluster.verdict import Check, Verdict, first_unmet, is_blocked, unmet
 from pvefleet.engine import manual_changes, reverts
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets
 from pvefleet.engine.journal import Entry, Header, step_history
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps, steps_of
 from pvefleet.engine.manual_changes import ManualChanges
 from pvefleet.engine.object_states import Observation, observe_objects, sections_for, targets_of
+from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.state_machine import History, pending_steps
 from pvefleet.engine.steps import (
     ActionStep,
@@ -28,6 +27,7 @@ from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.verdict import Check, Verdict, first_unmet, is_blocked, unmet
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,9 +6,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.cluster.runs.report import CLOSED, RunReport, RunState, TakenRisk
-from pvefleet.cluster.runs.step_failure import StepFailure
-from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.advice import (
     Fix,
     NextStep,
@@ -26,6 +23,8 @@ from pvefleet.engine.journal import Entry, last_epoch
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import CLOSED, RunReport, RunState, TakenRisk
+from pvefleet.engine.reports.step_failure import StepFailure
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.steps import ActionStep, Step, actions_in
 from pvefleet.engine.unreplicated_data import DataGuard
@@ -33,6 +32,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Unread
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
+from pvefleet.model.verdict import first_unmet
 
 _MAX_DIAGNOSED = 5
 _FAILED_AGAIN = remark("this has failed more than once, so another attempt alone is unlikely to help")

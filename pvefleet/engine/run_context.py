@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.core.node import Node, Outcome
+from pvefleet.engine.reports.runs import RunEvent
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 

@@ -8,7 +8,6 @@ from dataclasses import replace
 from functools import cache
 from typing import Any
 
-from pvefleet.cluster.runs.report import CLOSED, RunEvent, RunReport, RunState
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, Superseded
 from pvefleet.core.program import PROGRAM
@@ -23,6 +22,7 @@ from pvefleet.engine.journal import TAKEN, Entry, step_history, taken_by, with_l
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import CLOSED, RunEvent, RunReport, RunState
 from pvefleet.engine.run_advice import find_leftovers, without_repetition
 from pvefleet.engine.run_report import (
     build_run_report,

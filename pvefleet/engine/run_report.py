@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from typing import Any, get_args
 
-from pvefleet.cluster.runs.report import RunReport, RunState, RunStep
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
@@ -15,6 +14,7 @@ from pvefleet.engine.journal import Entry, Header, run_state, step_failures, ste
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps, steps_of
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import RunReport, RunState, RunStep
 from pvefleet.engine.reverts import can_revert
 from pvefleet.engine.run_advice import (
     abort_if_hopeless,

@@ -9,11 +9,6 @@ from dataclasses import replace
 from functools import cache
 from typing import Any
 
-from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.ha_placement.possible_moves import possible_moves
-from pvefleet.cluster.identity import identity_findings
-from pvefleet.cluster.runs.report import RunReport, RunState, TakenRisk
-from pvefleet.cluster.runs.storage import prefer_writable
 from pvefleet.core.errors import NotNow, Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
@@ -41,6 +36,7 @@ from pvefleet.engine.object_states import Observation, clocks_of, observe_object
 from pvefleet.engine.planning import Planned, plan_reads, plan_with_retry
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import RunReport, RunState, TakenRisk
 from pvefleet.engine.review import Review, reads_for, review_run
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_execution import execute_run
@@ -58,7 +54,11 @@ from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.model.ha.possible_moves import possible_moves
+from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.membership import in_no_cluster
+from pvefleet.model.nodes.identity import identity_findings
+from pvefleet.model.runs.storage import prefer_writable
 
 _WRITE_TIMEOUT = 10.0
 

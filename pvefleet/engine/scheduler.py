@@ -12,9 +12,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.cluster.identity import identity_findings
-from pvefleet.cluster.runs.report import RunEvent
-from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
@@ -40,6 +37,7 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.poll_pacing import MANY_LANES, PollPacer
 from pvefleet.engine.poller import Poller
+from pvefleet.engine.reports.runs import RunEvent
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.running_lanes import RunningLane, follows, waiting_for, watch_commands
 from pvefleet.engine.settling import Settling, wait_state
@@ -64,6 +62,8 @@ from pvefleet.engine.unreplicated_data import HA_UNREAD, DataGuard
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Unread
 from pvefleet.facts.section import Reads
+from pvefleet.model.nodes.identity import identity_findings
+from pvefleet.model.verdict import Verdict
 
 _WRITE_TIMEOUT = 10.0
 

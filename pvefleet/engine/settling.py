@@ -6,7 +6,6 @@ from collections.abc import Hashable
 from dataclasses import dataclass, replace
 from math import ceil
 
-from pvefleet.cluster.verdict import Check, Verdict, first_unmet, unmet
 from pvefleet.core.formatting import duration
 from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.engine.state_machine import AwaitGate, Effect, Settle
@@ -15,6 +14,7 @@ from pvefleet.engine.transfer_watch import TransferWatch
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS
 from pvefleet.facts.section import Reads
+from pvefleet.model.verdict import Check, Verdict, first_unmet, unmet
 
 _MAX_INTERVAL = 5.0
 """Maximum seconds between two polls, reached during a long wait."""

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.cluster.quorum.state import split_brain_findings
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.membership import membership
+from pvefleet.model.quorum.state import split_brain_findings
 
 
 def find_split_brain(facts: ClusterFacts) -> Finding | None:

@@ -20,7 +20,6 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
-from pvefleet.cluster.verdict import Blocker, Verdict, evaluate, first_unmet, unmet
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Step, StepWithGoal, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -28,6 +27,7 @@ from pvefleet.facts.guests.transfers import TRANSFERS
 from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
+from pvefleet.model.verdict import Blocker, Verdict, evaluate, first_unmet, unmet
 
 _RETRY_DELAYS = (0.0, 1.0, 3.0, 9.0, 27.0)
 """For each attempt at a step that failed transiently: seconds for which the gate must pass before the attempt."""

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import TakenRisk
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads

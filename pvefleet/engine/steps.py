@@ -12,7 +12,6 @@ from enum import Enum, auto
 from functools import partial
 from typing import Literal, Self, TypedDict
 
-from pvefleet.cluster.verdict import Check, CheckWrapper, evaluate, first_unmet, is_blocked
 from pvefleet.core.advice import Fix, NextStep
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, QuorumGain
@@ -21,6 +20,7 @@ from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Readable, Reads
+from pvefleet.model.verdict import Check, CheckWrapper, evaluate, first_unmet, is_blocked
 
 
 class InvalidStep(Exception):

@@ -14,7 +14,6 @@ import shlex
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
-from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import NotNow
 from pvefleet.core.formatting import listed
@@ -28,12 +27,13 @@ from pvefleet.engine.journal_copies import HeldLease, KnownRun
 from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.object_states import targets_of
 from pvefleet.engine.planning import Planned
+from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.agent import black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.held_run import RESCUED_BY
-from pvefleet.model.ownership import assigned_by_any
+from pvefleet.model.guests.ownership import assigned_by_any
 
 _STOPPED = frozenset({RunState.STOPPED, RunState.STUCK, RunState.PAUSED})
 """The states that a run's last process has journaled before it exited."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 
-from pvefleet.cluster.runs.timeline import Span
 from pvefleet.engine.journal import Entry
+from pvefleet.engine.reports.timeline import Span
 from pvefleet.engine.state_machine import Phase
 
 

@@ -11,20 +11,20 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 
-from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.ha_placement.possible_moves import HaMove, MoveCause, moves_when_armed, possible_moves
-from pvefleet.cluster.replicas import unsalvaged
-from pvefleet.cluster.replicas.model import effective_target, replication_view
-from pvefleet.cluster.replicas.unconfigured import unconfigured_disk_finding
-from pvefleet.cluster.runs.report import TakenRisk
 from pvefleet.core.finding import Finding
+from pvefleet.core.findings.failover import UNREPLICATED_DATA
+from pvefleet.core.findings.unexplained_data import UNEXPLAINED_DISKS
 from pvefleet.engine.consequences import Consequences, with_owners, with_resources
+from pvefleet.engine.reports.runs import TakenRisk
 from pvefleet.engine.steps import Step, actions_in
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
-from pvefleet.findings.failover import UNREPLICATED_DATA
-from pvefleet.findings.unexplained_data import UNEXPLAINED_DISKS
+from pvefleet.model.ha.possible_moves import HaMove, MoveCause, moves_when_armed, possible_moves
+from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.replicas import unsalvaged
+from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.unconfigured import unconfigured_disk_finding
 
 READS: Reads = unsalvaged.READS
 ACCEPTABLE_CODES: tuple[str, ...] = (UNREPLICATED_DATA, UNEXPLAINED_DISKS)

@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from pvefleet.cluster.nodes.thin_pools import stopped_pools
-from pvefleet.cluster.nodes.write_failures import database_error_findings
-from pvefleet.cluster.runs.report import GuestMove, PlannedStep
 from pvefleet.core.advice import Fix, next_steps
 from pvefleet.core.finding import Finding
 from pvefleet.engine.lanes import Lane, actions_of
 from pvefleet.engine.lease_storage import acting_nodes, is_rescue
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import GuestMove, PlannedStep
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.nodes.thin_pools import stopped_pools
+from pvefleet.model.nodes.write_failures import database_error_findings
 
 
 def write_faults(facts: ClusterFacts) -> tuple[Finding, ...]:

@@ -1,6 +1,6 @@
 """The facts that advice depends on. Every report reads them, so that a finding has the same advice in all reports.
 
-They are kept apart from the report's own sections, and add no findings. :mod:`pvefleet.cluster.advice_facts` uses them.
+They are kept apart from the report's own sections, and add no findings. :mod:`.model.advice.advice_facts` uses them.
 """
 
 from __future__ import annotations

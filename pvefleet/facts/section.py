@@ -1,6 +1,6 @@
 """Sections: the groups of facts that a command can request from the nodes.
 
-Each section is declared once, as a module-level constant next to its sources and its parser in this package::
+Each section is declared once, as a module-level constant next to its sources and its parser::
 
     POOLS = ParsedSection("zfs-pools", (Source("zpool-health", "zpool list -H -o name,health", 5),), pools)
 
@@ -94,14 +94,18 @@ class SectionNotRequested(LookupError):
 
 @cache
 def all_sections() -> Mapping[str, Section]:
-    """Return every section that a module of this package declares, by name and sorted by name.
+    """Return every section by name, sorted by name. A feature declares its own sections in its package ``sources``.
 
-    This imports the whole package, so a live poll does not call it.
+    This imports all modules that can declare a section, so a live poll does not call it.
     """
-    from pkgutil import walk_packages
+    from importlib.util import find_spec
+    from pkgutil import iter_modules, walk_packages
 
-    package = import_module(__package__)
-    modules = [import_module(module.name) for module in walk_packages(package.__path__, f"{__package__}.")]
+    features = iter_modules(import_module("pvefleet.features").__path__, "pvefleet.features.")
+    names = (__package__, *(f"{feature.name}.sources" for feature in features))
+    packages = [import_module(name) for name in names if find_spec(name)]
+    found = (module for package in packages for module in walk_packages(package.__path__, f"{package.__name__}."))
+    modules = [import_module(module.name) for module in found]
     declared = {value for module in modules for value in vars(module).values() if isinstance(value, Section)}
     by_name = {section.name: section for section in sorted(declared)}
     if len(by_name) != len(declared):

@@ -1,1 +1,1 @@
-"""What the nodes' answers say about the cluster: the names of its nodes, its membership, and its guests."""
+"""What the nodes' answers say together about the cluster. Only this package compares them."""

@@ -7,7 +7,7 @@ from itertools import combinations
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import membership
-from pvefleet.model.outside_hosts import hosts_outside_cluster
+from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 
 
 @cached_per_facts

@@ -15,7 +15,7 @@ from testinfra.host import Host
 
 from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
-from pvefleet.status.acceptance_backend import register
+from pvefleet.features.status.acceptance_backend import register
 
 register()
 

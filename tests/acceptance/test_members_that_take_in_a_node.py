@@ -11,7 +11,7 @@ from testinfra.host import Host
 from parsers import corosync_quorumtool
 from parsers.corosync_conf import CorosyncConf
 from parsers.corosync_quorumtool import QuorumStatus
-from pvefleet.corosync.link_edit import link_port
+from pvefleet.features.corosync.link_edit import link_port
 
 UDP_LISTENER = """\
 import socket, sys

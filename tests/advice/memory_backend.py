@@ -20,22 +20,22 @@ from unittest.mock import patch
 
 from fabfile import ns
 from lab.pve.cfs import CommandError
-from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.ssh_program import SshProgram
+from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.cli.evidence.liveness_monitor import LivenessMonitor
+from pvefleet.cli.evidence.power_off import read_power
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.ssh_program import SshProgram
 from pvefleet.core.bmc import BmcError, Power, PowerReading
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.evidence import WORKSTATION, ProbeResult, ProbeSign
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import CommandResult
-from pvefleet.evidence.build_evidence import probe_targets
-from pvefleet.evidence.checks import MIN_BMC_INTERVAL
-from pvefleet.evidence.liveness_monitor import LivenessMonitor
-from pvefleet.evidence.power_off import read_power
-from pvefleet.evidence.probe_types import Observations, ProbeRound
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum import qnetd
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.ssh.known_hosts import HostKey
+from pvefleet.model.evidence.build_evidence import probe_targets
+from pvefleet.model.evidence.checks import MIN_BMC_INTERVAL
+from pvefleet.model.evidence.probe_types import Observations, ProbeRound
+from pvefleet.transport.ssh.known_hosts import HostKey
 from tests.advice.follower import Reply
 from tests.journeys.terminal import Answer, memory_terminal
 from tests.support.in_memory.call import Call, UnknownCommand, Violation
@@ -223,11 +223,11 @@ class MemoryBackend:
         with ExitStack() as stack:
             for replacement in (
                 patch("sys.argv", argv),
-                patch("pvefleet.app.executor.current_environment", lambda: self.environment),
-                patch("pvefleet.app.executor.set_exit_code"),
-                patch("pvefleet.fleet.ssh.connect.ssh_nodes", connect),
-                patch("pvefleet.access.trust.command._fetch_host_key", fetch_host_key),
-                patch("pvefleet.fleet.bmc.open_bmc", lambda name, *_, **__: self._bmc(name)),
+                patch("pvefleet.cli.executor.current_environment", lambda: self.environment),
+                patch("pvefleet.cli.executor.set_exit_code"),
+                patch("pvefleet.transport.ssh.connect.ssh_nodes", connect),
+                patch("pvefleet.features.access.trust.command._fetch_host_key", fetch_host_key),
+                patch("pvefleet.transport.bmc.open_bmc", lambda name, *_, **__: self._bmc(name)),
                 patch.object(qnetd, "probe_qnetd", lambda *_: self.model.qnetd_facts()),
                 patch("socket.getaddrinfo", refuse_network),
                 patch("socket.socket.connect", refuse_network),

@@ -14,9 +14,8 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.advice.deletion import Deletion
-from pvefleet.cluster.verdict import MET, unmet
 from pvefleet.core.advice import native_step
+from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -24,12 +23,13 @@ from pvefleet.facts.observation import Unread
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
-from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.guests.placement import volume_fit
-from pvefleet.guests.selector import parse
-from pvefleet.model.guest_inventory import guests_by_vmid
-from pvefleet.recovery.guest_restore import notes
-from pvefleet.snapshots.orphans import find_orphans
+from pvefleet.features.guests.placement import volume_fit
+from pvefleet.features.guests.selector import parse
+from pvefleet.features.recovery.guest_restore import notes
+from pvefleet.features.snapshots.orphans import find_orphans
+from pvefleet.model.advice.deletion import Deletion
+from pvefleet.model.guests.inventory import guests_by_vmid
+from pvefleet.model.verdict import MET, unmet
 from tests.support.advice_rules.advice import Advice
 from tests.support.advice_rules.deletions import PASTABLE_DELETION, is_deleting, violations
 from tests.support.in_memory.world import World, make_storage_world
@@ -38,20 +38,20 @@ ROOT = Path(__file__).parents[2]
 
 MAY_SPELL_A_DELETION = {
     # These give the command to a Deletion.
-    "guests/placement/volume_fit.py",
-    "recovery/guest_restore/notes.py",
-    "snapshots/orphan_proof.py",
-    "snapshots/orphans.py",
-    "snapshots/volume_orphans.py",
+    "features/guests/placement/volume_fit.py",
+    "features/recovery/guest_restore/notes.py",
+    "features/snapshots/orphan_proof.py",
+    "features/snapshots/orphans.py",
+    "features/snapshots/volume_orphans.py",
     # These run the command in a step, behind the step's gate.
-    "failover/from_replica.py",
-    "failover/takeover_steps.py",
-    "recovery/guest_restore/trial_program.py",
-    "replication/steps.py",
-    "snapshots/node_tasks.py",
-    "snapshots/rollback.py",
+    "features/failover/from_replica.py",
+    "features/failover/takeover_steps.py",
+    "features/recovery/guest_restore/trial_program.py",
+    "features/replication/steps.py",
+    "features/snapshots/node_tasks.py",
+    "features/snapshots/rollback.py",
     # This recognizes the native commands that an operator types.
-    "app/guesses/native.py",
+    "cli/guesses/native.py",
     # This recognizes the processes of an import.
     "facts/guests/pending_imports.py",
 }
@@ -174,13 +174,13 @@ class Printer:
 
 CONFIGS = ("guest-configs guest-configs-all", "pmxcfs")
 PRINTERS = {
-    "snapshots/orphan_proof.py": Printer(
+    "features/snapshots/orphan_proof.py": Printer(
         orphan_commands, 9, (*CONFIGS, "replication-storages", "zfs-datasets volumes", "zfs-snapshots volumes")
     ),
-    "guests/placement/volume_fit.py": Printer(
+    "features/guests/placement/volume_fit.py": Printer(
         obstacle_commands, 3, (*CONFIGS, "guest-tasks", "replication-storages", "zfs-datasets local-volumes")
     ),
-    "recovery/guest_restore/notes.py": Printer(restore_commands, 2, CONFIGS),
+    "features/recovery/guest_restore/notes.py": Printer(restore_commands, 2, CONFIGS),
 }
 """Each entry of *sources* names the sources that are unread together."""
 

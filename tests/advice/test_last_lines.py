@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.core.errors import ExitCode
 from tests.advice.memory_backend import MemoryBackend
-from tests.findings.change_cases.failover import lost_guest, unreplicated_data
+from tests.core.findings.change_cases.failover import lost_guest, unreplicated_data
 
 pytestmark = pytest.mark.slow
 

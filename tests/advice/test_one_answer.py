@@ -13,13 +13,13 @@ from unittest.mock import patch
 import pytest
 
 from fabfile import ns
-from pvefleet.cluster.advice.cautions import BRING_A_NODE_BACK
+from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.finding import Finding
-from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.membership import qdevice_command
-from pvefleet.runbooks import list_show_print_command
+from pvefleet.core.findings.catalogue import CATALOGUE
+from pvefleet.features.membership import qdevice_command
+from pvefleet.features.runbooks import list_show_print_command
+from pvefleet.model.advice.cautions import BRING_A_NODE_BACK
 from tests.advice import cluster_faults, guest_faults
 from tests.advice.all_faults import FAULTS
 from tests.advice.clusters import Cluster, Layout

@@ -8,17 +8,17 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.app.error_output import report_error
-from pvefleet.app.help.emergency_and_explain import explain_code
-from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
+from pvefleet.cli.error_output import report_error
+from pvefleet.cli.help.emergency_and_explain import explain_code
+from pvefleet.cli.views import finding_groups
+from pvefleet.cli.views.headline import next_step
 from pvefleet.core import advice
 from pvefleet.core.advice import NextStepKind, manual_step, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
-from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.findings.failover import DATA_LOSS_EXCEEDS_RPO
-from pvefleet.findings.node import NODE_DOWN
-from pvefleet.views import finding_groups
-from pvefleet.views.headline import next_step
+from pvefleet.core.findings.catalogue import CATALOGUE
+from pvefleet.core.findings.failover import DATA_LOSS_EXCEEDS_RPO
+from pvefleet.core.findings.node import NODE_DOWN
+from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
 from tests.support.advice_rules import plugin
 from tests.support.advice_rules.recorder import check_last_line, expect_violations
 from tests.support.report_output import present

@@ -19,10 +19,10 @@ from lab.database_faults import damage
 from lab.pve.cfs import CommandError
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.facts.backup.node_restore import ORIGIN
-from pvefleet.facts.database.check_program import DATABASE_FILE, node_report
-from pvefleet.recovery.backup.contents import INTERFACES, Backup, BackupFile, HostFiles
-from pvefleet.recovery.database.swap_program import EXIT_UNCHANGED, SwapOrder, Unchanged
-from pvefleet.recovery.node_restore.node_program import DIRECTORY, Restore
+from pvefleet.features.recovery.backup.contents import INTERFACES, Backup, BackupFile, HostFiles
+from pvefleet.features.recovery.database.swap_program import EXIT_UNCHANGED, SwapOrder, Unchanged
+from pvefleet.features.recovery.node_restore.node_program import DIRECTORY, Restore
+from pvefleet.features.recovery.sources.database_check_program import DATABASE_FILE, node_report
 from tests.support import database_stage
 from tests.support.conf_stage import AUTHORIZED_KEYS
 from tests.support.in_memory.call import Call

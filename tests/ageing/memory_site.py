@@ -12,15 +12,15 @@ from unittest.mock import patch
 
 from lab.pve import guest_config
 from lab.pve.cfs import CommandError
-from pvefleet.app.change import ChangeOptions
-from pvefleet.cluster_power import auto_start_command
+from pvefleet.cli.change import ChangeOptions
 from pvefleet.core.errors import Refused
 from pvefleet.facts.runs.last_shutdown import MARKER_FILE
-from pvefleet.membership import connectivity
-from pvefleet.membership.preflight_records import Pairs, Participant
-from pvefleet.recovery.backup.contents import Backup
-from pvefleet.recovery.database import backup_file_command
-from pvefleet.recovery.node_restore import command as restore_command
+from pvefleet.features.cluster_power import auto_start_command
+from pvefleet.features.membership import connectivity
+from pvefleet.features.membership.preflight_records import Pairs, Participant
+from pvefleet.features.recovery.backup.contents import Backup
+from pvefleet.features.recovery.database import backup_file_command
+from pvefleet.features.recovery.node_restore import command as restore_command
 from tests.advice.clusters import prepare_world
 from tests.advice.memory_backend import MemoryBackend
 from tests.ageing.history import STANDBY, Guest, History, Kind

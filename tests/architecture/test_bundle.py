@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from parsers import guest_conf
-from pvefleet.agent import single_file
 from pvefleet.core.errors import UsageError
+from pvefleet.features.agent import single_file
 from tests.support.package import ROOT
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
@@ -148,7 +148,7 @@ def test_bundle_help_lists_its_options_and_tasks_but_not_demo_or_lab(bundle: Pat
 
 def test_bundle_includes_french_translations_schemas_and_shell_completion(bundle: Path) -> None:
     import_translator = (
-        f"import sys; sys.path.insert(0, {str(bundle)!r}); from pvefleet.views.translation import translator"
+        f"import sys; sys.path.insert(0, {str(bundle)!r}); from pvefleet.cli.views.translation import translator"
     )
     assert run_bundle(bundle, code=f"{import_translator}; print(translator('fr')('warning'))")[1] == "avertissement\n"
     schema = f"import sys; sys.path.insert(0, {str(bundle)!r}); from importlib.resources import files"

@@ -23,14 +23,16 @@ PACKAGES = (
 )
 
 VIOLATIONS = {
-    "layers": ("pvefleet.engine", "pvefleet.snapshots"),
-    "subpackages": ("pvefleet.recovery.backup", "pvefleet.recovery.database"),
+    "layers": ("pvefleet.engine", "pvefleet.features.snapshots"),
+    "features": ("pvefleet.features.guests", "pvefleet.features.snapshots"),
+    "io": ("pvefleet.model", "pvefleet.transport"),
+    "subpackages": ("pvefleet.features.recovery.backup", "pvefleet.features.recovery.database"),
     "parsers-stand-alone": ("parsers", "pvefleet.core"),
-    "parsers-users": ("pvefleet.views", "parsers"),
-    "ssh": ("pvefleet.failover", "pvefleet.fleet.ssh"),
+    "parsers-users": ("pvefleet.cli.views", "parsers"),
+    "ssh": ("pvefleet.features.failover", "pvefleet.transport.ssh"),
     "lab-stands-alone": ("lab", "pvefleet.core"),
-    "lab-users": ("pvefleet.runbooks", "lab"),
-    "fabfile-users": ("pvefleet.app", "fabfile"),
+    "lab-users": ("pvefleet.features.runbooks", "lab"),
+    "fabfile-users": ("pvefleet.cli", "fabfile"),
     "tasks-independent": ("fabfile", "fabfile"),
 }
 """For each contract, an importer and an imported package that break it. ``make lint`` checks the real imports."""
@@ -77,8 +79,9 @@ def test_every_import_contract_can_be_broken(tmp_path: Path) -> None:
     assert [contract["id"] for contract in CONTRACTS["contracts"] if f"{contract['name']} BROKEN" not in output] == []
 
 
-def test_every_package_must_be_assigned_to_a_layer() -> None:
-    (layers,) = (contract for contract in CONTRACTS["contracts"] if contract["id"] == "layers")
+@pytest.mark.parametrize("name", ["layers", "features"])
+def test_every_package_must_be_assigned_to_a_layer(name: str) -> None:
+    (layers,) = (contract for contract in CONTRACTS["contracts"] if contract["id"] == name)
 
     assert layers["exhaustive"]
 

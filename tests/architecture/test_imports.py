@@ -20,12 +20,12 @@ PROJECT_PACKAGES = ("fabfile", "parsers", "pvefleet", "lab", "tasks")
 
 LIBRARIES = {
     "benchmarks": ("tasks",),
-    "cattrs": ("pvefleet.fleet.toml_records", "pvefleet.engine.codec"),
+    "cattrs": ("pvefleet.transport.toml_records", "pvefleet.engine.codec"),
     "docs": ("tasks",),
-    "fabric": ("pvefleet.fleet.ssh", "pvefleet.app.ssh_program", "pvefleet.app.mounted_executor"),
+    "fabric": ("pvefleet.transport.ssh", "pvefleet.cli.ssh_program", "pvefleet.cli.mounted_executor"),
     "invoke": (
-        "pvefleet.fleet.ssh",
-        "pvefleet.app",
+        "pvefleet.transport.ssh",
+        "pvefleet.cli",
         "pvefleet.api",
         "pvefleet.__main__",
         "fabfile.__init__",
@@ -33,16 +33,16 @@ LIBRARIES = {
         "tasks",
     ),
     "jc": ("parsers.jcbridge",),
-    "jinja2": ("pvefleet.views", "pvefleet.runbooks"),
-    "markdown_it": ("pvefleet.runbooks",),
+    "jinja2": ("pvefleet.cli.views", "pvefleet.features.runbooks"),
+    "markdown_it": ("pvefleet.features.runbooks",),
     "mfusepy": ("lab",),
-    "paramiko": ("pvefleet.fleet.ssh",),
-    "platformdirs": ("pvefleet.fleet",),
-    "rich": ("pvefleet.views",),
-    "testinfra": ("pvefleet.status.acceptance_backend",),
-    "tomlkit": ("pvefleet.fleet",),
-    "urllib3": ("pvefleet.fleet.http_request",),
-    "yaml": ("pvefleet.runbooks",),
+    "paramiko": ("pvefleet.transport.ssh",),
+    "platformdirs": ("pvefleet.transport",),
+    "rich": ("pvefleet.cli.views",),
+    "testinfra": ("pvefleet.features.status.acceptance_backend",),
+    "tomlkit": ("pvefleet.transport",),
+    "urllib3": ("pvefleet.transport.http_request",),
+    "yaml": ("pvefleet.features.runbooks",),
 }
 """The modules and packages that may import each library. An unlisted library may not be imported at all.
 
@@ -58,12 +58,12 @@ DEFERRED_IMPORTS = {
     "docs": ("tasks",),
     "lab": ("tasks", "pvefleet"),
     "fabfile": ("pvefleet",),
-    "pvefleet.fleet.ssh": (
-        "pvefleet.app",
-        "pvefleet.access",
-        "pvefleet.membership",
-        "pvefleet.status",
-        "pvefleet.runbooks",
+    "pvefleet.transport.ssh": (
+        "pvefleet.cli",
+        "pvefleet.features.access",
+        "pvefleet.features.membership",
+        "pvefleet.features.status",
+        "pvefleet.features.runbooks",
         "fabfile",
         "tasks",
     ),
@@ -110,23 +110,14 @@ IMPURE_MODULES = frozenset(
 )
 IMPURE_CALLS = frozenset({"breakpoint", "eval", "exec", "input", "open", "print"})
 CLOCKS = frozenset({"now", "today", "utcnow"})
-IMPURE_PACKAGES = ("pvefleet.app", "pvefleet.fleet", "rich")
-KERNEL_WITH_IO = ("app", "core", "engine", "facts", "fleet", "node_runtime", "views")
-PURE = (
-    "parsers",
-    *(
-        f"pvefleet.{path.parent.name}"
-        for path in sorted(ROOT.glob("pvefleet/*/__init__.py"))
-        if path.parent.name not in KERNEL_WITH_IO
-    ),
-)
-"""The packages that use no files, clocks, processes or terminal. A new package is pure by default."""
+IMPURE_PACKAGES = ("pvefleet.cli", "pvefleet.transport", "rich")
+PURE = ("parsers", "pvefleet.core.findings", "pvefleet.core.storage", "pvefleet.model", "pvefleet.features")
+"""The packages that use no files, clocks, processes or terminal."""
 IO_SUFFIXES = ("command", VIEW, "program", "on_node", "recording")
 """In those packages, a module whose name has one of these endings may do I/O."""
 IO_MODULES = frozenset(
-    f"pvefleet.{name}"
+    f"pvefleet.features.{name}"
     for name in (
-        "acceptance",
         "agent.alerts.mail",
         "agent.alerts.outbox",
         "agent.alerts.senders",
@@ -134,21 +125,16 @@ IO_MODULES = frozenset(
         "agent.alerts.settings_file",
         "agent.alerts.shared_state",
         "agent.single_file",
-        "evidence.bmc",
-        "evidence.liveness_monitor",
-        "evidence.local_probe",
-        "evidence.statement_journal",
-        "evidence.watch",
         "recovery.backup.archive",
         "recovery.backup.encryption",
         "status.acceptance_backend",
     )
 )
 """The other modules that may do I/O."""
-PURE_RECORDS = ("pvefleet.fleet.hosts_editing.HostsChange",)
+PURE_RECORDS = ("pvefleet.transport.hosts_editing.HostsChange",)
 """The records of an impure package that pure modules may import."""
 
-TERMINAL = ("pvefleet.views", "pvefleet.fleet.environment")
+TERMINAL = ("pvefleet.cli.views", "pvefleet.transport.environment")
 """The modules that may use the terminal or detect it."""
 
 INDEXES = ("parsers", "fabfile")
@@ -219,7 +205,7 @@ def import_faults(source: str, module: str, *, is_package: bool = False) -> list
 
 
 def fabfile_faults(found: Import, module: str, *, is_package: bool) -> Iterator[str]:
-    """Check that a task module imports only ``pvefleet.app`` at the top level, and no other task module."""
+    """Check that a task module imports only ``pvefleet.cli`` at the top level, and no other task module."""
     top = found.name.partition(".")[0]
     if not within(module, "fabfile"):
         if top == "fabfile" and module not in ("tasks", COMMAND):
@@ -231,7 +217,7 @@ def fabfile_faults(found: Import, module: str, *, is_package: bool) -> Iterator[
         return
     if top == "fabfile":
         yield f"{module}:{found.line} imports another task module"
-    if top == "pvefleet" and not found.late and not within(found.name, "pvefleet.app"):
+    if top == "pvefleet" and not found.late and not within(found.name, "pvefleet.cli"):
         yield f"{module}:{found.line} imports {found.name} outside a function"
 
 
@@ -341,26 +327,26 @@ def test_only_views_print_or_prompt() -> None:
     ("module", "source"),
     [
         ("pvefleet.facts.links", "import fabric"),
-        ("pvefleet.fleet.local", "from paramiko.client import SSHClient"),
-        ("pvefleet.membership.join", "def act():\n    import invoke"),
-        ("pvefleet.app.report", "from rich.table import Table"),
+        ("pvefleet.transport.local", "from paramiko.client import SSHClient"),
+        ("pvefleet.features.membership.join", "def act():\n    import invoke"),
+        ("pvefleet.cli.report", "from rich.table import Table"),
         ("pvefleet.facts.cluster_facts", "import platformdirs"),
         ("parsers.qm_list", "def read(text):\n    import jc"),
         ("parsers.jcbridge", "import jc"),
         ("lab.client", "import paramiko"),
-        ("pvefleet.views.table", "import requests"),
-        ("pvefleet.app.task", "from pvefleet.fleet.ssh import connect"),
-        ("pvefleet.app.task", "from pvefleet.fleet import ssh"),
-        ("pvefleet.app.executor", "from fabric import Executor"),
-        ("pvefleet.app.executor", "from pvefleet.fleet.ssh import connect"),
-        ("pvefleet.app.lab", "def up():\n    from lab.client import Lab"),
+        ("pvefleet.cli.views.table", "import requests"),
+        ("pvefleet.cli.task", "from pvefleet.transport.ssh import connect"),
+        ("pvefleet.cli.task", "from pvefleet.transport import ssh"),
+        ("pvefleet.cli.executor", "from fabric import Executor"),
+        ("pvefleet.cli.executor", "from pvefleet.transport.ssh import connect"),
+        ("pvefleet.cli.lab", "def up():\n    from lab.client import Lab"),
         ("fabfile.cluster", "import subprocess"),
         ("fabfile.cluster", "def join(c):\n    from fabfile import ha"),
         ("fabfile.cluster", "def join(c):\n    from . import ha"),
-        ("fabfile.cluster", "from pvefleet.cluster import quorum"),
+        ("fabfile.cluster", "from pvefleet.model import quorum"),
         ("fabfile.cluster", "def join(c):\n    import fabric"),
         ("fabfile.cluster", "from invoke import task"),
-        ("pvefleet.app.task", "import fabfile"),
+        ("pvefleet.cli.task", "import fabfile"),
         (COMMAND, "import fabfile"),
         ("tasks", "from lab import client"),
     ],
@@ -372,12 +358,15 @@ def test_the_import_check_reports_an_import_that_breaks_a_rule(module: str, sour
 @pytest.mark.parametrize(
     ("module", "source"),
     [
-        ("pvefleet.fleet.ssh.connect", "import fabric\nfrom paramiko import SSHException"),
-        ("pvefleet.app.ssh_program", "from fabric.main import Fab"),
-        ("pvefleet.app.task", "def nodes():\n    from pvefleet.fleet.ssh import connect"),
-        ("pvefleet.views.table", "import rich"),
+        ("pvefleet.transport.ssh.connect", "import fabric\nfrom paramiko import SSHException"),
+        ("pvefleet.cli.ssh_program", "from fabric.main import Fab"),
+        ("pvefleet.cli.task", "def nodes():\n    from pvefleet.transport.ssh import connect"),
+        ("pvefleet.cli.views.table", "import rich"),
         ("parsers.jcbridge", "def parse(name, text):\n    import jc"),
-        ("fabfile.cluster", "from pvefleet.app import task\ndef join(c):\n    from pvefleet.membership import join"),
+        (
+            "fabfile.cluster",
+            "from pvefleet.cli import task\ndef join(c):\n    from pvefleet.features.membership import join",
+        ),
         ("fabfile.cluster", "if TYPE_CHECKING:\n    from pvefleet.facts import cluster_facts"),
         (COMMAND, "def tasks():\n    import fabfile\n    from lab.cli import ns"),
         ("tasks", "import fabfile\nfrom lab.cli import ns\ndef demo(c):\n    import lab.demo"),
@@ -404,11 +393,11 @@ def test_the_fabfile_package_may_import_its_own_task_modules() -> None:
         "data = open('x').read()",
         "from datetime import datetime\nage = datetime.now()",
         "import datetime\nage = datetime.date.today()",
-        "from pvefleet.fleet.fleet import Fleet",
+        "from pvefleet.cli.fleet import Fleet",
     ],
 )
 def test_the_purity_check_reports_a_line_that_does_io(source: str) -> None:
-    assert len(purity_faults(source, "pvefleet.cluster.quorum.state")) == 1
+    assert len(purity_faults(source, "pvefleet.model.quorum.state")) == 1
 
 
 def test_the_purity_check_accepts_arithmetic_on_given_times() -> None:
@@ -417,4 +406,4 @@ def test_the_purity_check_accepts_arithmetic_on_given_times() -> None:
 
 @pytest.mark.parametrize("source", ["print('x')", "answer = input()", "import sys\nsys.stderr.write('x')"])
 def test_the_terminal_check_reports_a_module_that_prints_or_prompts(source: str) -> None:
-    assert len(terminal_faults(source, "pvefleet.app.task")) == 1
+    assert len(terminal_faults(source, "pvefleet.cli.task")) == 1

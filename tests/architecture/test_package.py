@@ -297,7 +297,7 @@ def test_public_parsers_are_the_modules_that_the_product_uses(
 import pvefleet.parsers.corosync_conf
 from pvefleet.parsers import corosync_conf, names
 from pvefleet.parsers.errors import ParseError
-from pvefleet.app import node_inventory
+from pvefleet.cli import node_inventory
 assert corosync_conf is pvefleet.parsers.corosync_conf is node_inventory.corosync_conf
 assert ParseError is node_inventory.ParseError
 assert "corosync_conf" in names()

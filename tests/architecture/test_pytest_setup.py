@@ -88,7 +88,7 @@ def test_the_smoke_test_is_skipped_with_the_reason_where_no_lab_can_run(tmp_path
 
 
 def test_exit_code_0_set_by_pvefleet_does_not_hide_a_pytest_failure(tmp_path: Path) -> None:
-    source = f"import sys\nsys.path.append({str(ROOT)!r})\nfrom pvefleet.views import ending\n"
+    source = f"import sys\nsys.path.append({str(ROOT)!r})\nfrom pvefleet.cli.views import ending\n"
     source += "def test(): ending.end_without_cleanup(); ending.set_exit_code(0); assert False"
 
     assert run_pytest(tmp_path, source).returncode == 1

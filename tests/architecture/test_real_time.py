@@ -7,10 +7,10 @@ import time
 
 import pytest
 
+from pvefleet.cli.evidence.watch import BackgroundQuery
 from pvefleet.core.errors import TimedOut
-from pvefleet.evidence.watch import BackgroundQuery
 from pvefleet.facts.sources import Source
-from pvefleet.fleet.local import LocalNode
+from pvefleet.transport.local import LocalNode
 from tests.support import local_sources
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World

@@ -177,4 +177,4 @@ def test_test_files_import_helpers_only_from_tests_support() -> None:
         if path.suffix == ".py" and re.search(r"^from tests\.\S*(\.| import )test_", path.read_text(), re.MULTILINE)
     }
     # The first reruns other files' tests on older releases. The second imports itself in a subprocess.
-    assert importing == {"tests/system/test_ha_releases.py", "tests/views/test_untrusted_text.py"}
+    assert importing == {"tests/system/test_ha_releases.py", "tests/cli/views/test_untrusted_text.py"}

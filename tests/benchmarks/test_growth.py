@@ -13,11 +13,11 @@ from benchmarks.firewall_workload import WORKSTATION, firewall_check
 from benchmarks.growth import COMMAND_LINES, COMPLETED
 from benchmarks.growth_cluster import GrowthCluster, forget_cached_results, unchanged
 from fabfile import ns
-from pvefleet.findings.guests import STALE_GUEST_LOCK
-from pvefleet.migration import plan as migration_plan
-from pvefleet.model import ownership
-from pvefleet.views.console import console
-from pvefleet.views.findings import print_findings
+from pvefleet.cli.views.console import console
+from pvefleet.cli.views.findings import print_findings
+from pvefleet.core.findings.guests import STALE_GUEST_LOCK
+from pvefleet.features.migration import plan as migration_plan
+from pvefleet.model.guests import ownership
 from tests.support.operation_count import count_operations, count_product_lines
 
 _INDEPENDENT_OF_GUESTS = {"cluster.logs", "node.why", "node.restore"}

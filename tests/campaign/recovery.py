@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from lab.scenes import shell
-from pvefleet.cluster.runs.report import CLOSED
+from pvefleet.engine.reports.runs import CLOSED
 from tests.campaign import ledger
 from tests.campaign.cluster import Cluster, log
 from tests.campaign.history import HOME, Guest

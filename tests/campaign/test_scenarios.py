@@ -13,9 +13,9 @@ import pytest
 
 import fabfile
 from lab.scenes import shell
-from pvefleet.app.child_commands import ChildCommands
-from pvefleet.fleet.environment import Environment
-from pvefleet.runbooks.lab_command import open_lab
+from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.features.runbooks.lab_command import open_lab
+from pvefleet.transport.environment import Environment
 from tests.campaign.cluster import RECEIVERS, Cluster, log, new_cluster
 from tests.campaign.history import HOME, PARTNER, THIRD, Guest, History
 from tests.campaign.play import Play

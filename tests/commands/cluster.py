@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-from pvefleet.certificates.acme import AddAcmePlugin, OrderCertificate, RegisterAcmeAccount
-from pvefleet.certificates.custom_certificate import DeleteCertificate, SetCertificate
-from pvefleet.certificates.renew_certificates import RenewCertificates
-from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
-from pvefleet.cluster_power.start_cluster import StartCluster
-from pvefleet.corosync.change_links import AddLink, ChangeLink, RemoveLink
-from pvefleet.corosync.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
-from pvefleet.corosync.refresh_node import RefreshNode
-from pvefleet.corosync.restart_corosync import RestartCorosync
-from pvefleet.corosync.set_totem import SetTotem
-from pvefleet.corosync.test_link import TestLink
-from pvefleet.facts.pve.acme import STAGING
-from pvefleet.membership.create import CreateCluster
-from pvefleet.membership.join import JoinCluster
-from pvefleet.membership.preflight_records import Candidate
-from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
-from pvefleet.membership.remove import RemoveNode
-from pvefleet.membership.reset import ResetNode
+from pvefleet.features.certificates.acme import AddAcmePlugin, OrderCertificate, RegisterAcmeAccount
+from pvefleet.features.certificates.custom_certificate import DeleteCertificate, SetCertificate
+from pvefleet.features.certificates.renew_certificates import RenewCertificates
+from pvefleet.features.certificates.sources.acme import STAGING
+from pvefleet.features.cluster_power.shutdown_cluster import ShutdownCluster
+from pvefleet.features.cluster_power.start_cluster import StartCluster
+from pvefleet.features.corosync.change_links import AddLink, ChangeLink, RemoveLink
+from pvefleet.features.corosync.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
+from pvefleet.features.corosync.refresh_node import RefreshNode
+from pvefleet.features.corosync.restart_corosync import RestartCorosync
+from pvefleet.features.corosync.set_totem import SetTotem
+from pvefleet.features.corosync.test_link import TestLink
+from pvefleet.features.membership.create import CreateCluster
+from pvefleet.features.membership.join import JoinCluster
+from pvefleet.features.membership.preflight_records import Candidate
+from pvefleet.features.membership.qdevice import RemoveQdevice, SetUpQdevice
+from pvefleet.features.membership.remove import RemoveNode
+from pvefleet.features.membership.reset import ResetNode
 from tests.commands.record import ALONE, Change, Command, Coverage, Verifies, everywhere, in_clusters
 from tests.released import clusters
 from tests.support.certificate_stage import make_certificate_stage as certified

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from pvefleet.failover.decide import FailoverOptions
-from pvefleet.failover.procedure import Failover
-from pvefleet.failover.salvage import Salvage
-from pvefleet.guest_power.discard import DiscardOwed
-from pvefleet.guest_power.procedures import RebootGuests, ResumeGuests, ShutDownGuests, StartGuests, StopGuests
-from pvefleet.guests.unlock import RemoveLock
-from pvefleet.migration.discard_failback import DiscardFailback
-from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
+from pvefleet.features.failover.decide import FailoverOptions
+from pvefleet.features.failover.procedure import Failover
+from pvefleet.features.failover.salvage import Salvage
+from pvefleet.features.guest_power.discard import DiscardOwed
+from pvefleet.features.guest_power.procedures import RebootGuests, ResumeGuests, ShutDownGuests, StartGuests, StopGuests
+from pvefleet.features.guests.unlock import RemoveLock
+from pvefleet.features.migration.discard_failback import DiscardFailback
+from pvefleet.features.migration.migrate_and_failback import Failback, Migrate, Switchover
 from tests.commands.record import ALONE, CLONE, Change, Command, Coverage, Verifies, in_clusters
 from tests.released import clusters
 from tests.support import owed_stage, power_stage, rescue_stage, restore_stage, trial_stage

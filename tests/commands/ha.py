@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pvefleet.ha.disarm import ArmHa, DisarmHa
-from pvefleet.ha.manage_groups import AddGroup, RemoveGroup, SetGroup
-from pvefleet.ha.manage_resources import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
-from pvefleet.ha.manage_rules import AddRule, RemoveRule, SetRule
-from pvefleet.ha.recover import RecoverGuest
-from pvefleet.ha.rule_request import RuleRequest
-from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
+from pvefleet.features.ha.disarm import ArmHa, DisarmHa
+from pvefleet.features.ha.manage_groups import AddGroup, RemoveGroup, SetGroup
+from pvefleet.features.ha.manage_resources import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
+from pvefleet.features.ha.manage_rules import AddRule, RemoveRule, SetRule
+from pvefleet.features.ha.recover import RecoverGuest
+from pvefleet.features.ha.rule_request import RuleRequest
+from pvefleet.features.migration.ha_migrate import MigrateGuest, RelocateGuest
 from tests.commands.record import ALONE, CLONE, Change, Command, Coverage, Verifies, everywhere
 from tests.released import clusters
 from tests.support.in_memory.stage import Stage

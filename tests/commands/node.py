@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from pvefleet.maintenance.drain_node import Drain
-from pvefleet.maintenance.reboot_nodes import Reboot
-from pvefleet.maintenance.shutdown_node import Shutdown
-from pvefleet.maintenance.undrain_node import Undrain
-from pvefleet.maintenance.update_nodes import Update
-from pvefleet.recovery.database.repair import RepairDatabase
-from pvefleet.recovery.node_restore.procedure import RestoreNode
+from pvefleet.features.maintenance.drain_node import Drain
+from pvefleet.features.maintenance.reboot_nodes import Reboot
+from pvefleet.features.maintenance.shutdown_node import Shutdown
+from pvefleet.features.maintenance.undrain_node import Undrain
+from pvefleet.features.maintenance.update_nodes import Update
+from pvefleet.features.recovery.database.repair import RepairDatabase
+from pvefleet.features.recovery.node_restore.procedure import RestoreNode
 from tests.commands.record import ALONE, CLONE, Change, Command, Coverage, Verifies, everywhere
 from tests.support.database_stage import REPAIR_ID
 from tests.support.database_stage import make_database_stage as with_damaged_database

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from pvefleet.guests.replicas.jobs import JobSettings
-from pvefleet.replication.apply import ApplyJobs
-from pvefleet.replication.create import CreateJob
-from pvefleet.replication.declared_jobs import Declaration
-from pvefleet.replication.delete import DeleteJob
-from pvefleet.replication.run import RunJob
-from pvefleet.replication.update import DisableJob, EnableJob, UpdateJob
+from pvefleet.features.guests.replicas.jobs import JobSettings
+from pvefleet.features.replication.apply import ApplyJobs
+from pvefleet.features.replication.create import CreateJob
+from pvefleet.features.replication.declared_jobs import Declaration
+from pvefleet.features.replication.delete import DeleteJob
+from pvefleet.features.replication.run import RunJob
+from pvefleet.features.replication.update import DisableJob, EnableJob, UpdateJob
 from tests.commands.record import ALONE, Change, Command, Coverage, in_clusters
 from tests.released import clusters
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pvefleet.snapshots.apply import ApplySnapshots
-from pvefleet.snapshots.create import CreateSnapshots
-from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
-from pvefleet.snapshots.delete_checks import Series
-from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.rollback import RollbackGuest
-from pvefleet.snapshots.unlock import UnlockGuest
+from pvefleet.features.snapshots.apply import ApplySnapshots
+from pvefleet.features.snapshots.create import CreateSnapshots
+from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
+from pvefleet.features.snapshots.delete_checks import Series
+from pvefleet.features.snapshots.retention import Keep
+from pvefleet.features.snapshots.rollback import RollbackGuest
+from pvefleet.features.snapshots.unlock import UnlockGuest
 from tests.commands.record import Change, Command, Coverage, Verifies
 from tests.released import clusters
 from tests.support.in_memory.node import NOW

@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunReport, RunState
+from pvefleet.cli.views.json_output import document
+from pvefleet.cli.views.untrusted_text import sanitized
 from pvefleet.core.advice import (
     fix_text,
     hint_steps,
@@ -17,9 +18,8 @@ from pvefleet.core.advice import (
     pvefleet_step,
     remark,
 )
-from pvefleet.findings.quorum import QUORUM_LOST
-from pvefleet.views.json_output import document
-from pvefleet.views.untrusted_text import sanitized
+from pvefleet.core.findings.quorum import QUORUM_LOST
+from pvefleet.engine.reports.runs import RunReport, RunState
 
 CAUTION = remark("Do not force quorum")
 CABLE = manual_step("Repair the cable")

@@ -1,7 +1,7 @@
 """Tests for the commands of a fix, which a finding stores in a field of their own."""
 
 from pvefleet.core.advice import fix_parts, native_step, pvefleet_step
-from pvefleet.findings.kind import Kind
+from pvefleet.core.findings.kind import Kind
 
 KIND = Kind(
     "NOD-E-9999",

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 import pytest
 from pydantic import TypeAdapter
 
+from pvefleet.cli.views.json_output import document
 from pvefleet.core.stored_names import kind_name, stored_as, stored_keys, stored_kind
 from pvefleet.engine.codec import BadJournal, decode, encode
-from pvefleet.views.json_output import document
 
 
 @dataclass(frozen=True, slots=True)

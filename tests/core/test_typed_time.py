@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 
 import pytest
 
+from pvefleet.cli.views.local_time import local_time
 from pvefleet.core.errors import UsageError
 from pvefleet.core.typed_time import parse_age, parse_time
-from pvefleet.views.local_time import local_time
 
 NOW = datetime.fromisoformat("2026-12-28T06:00:00Z").timestamp()
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pvefleet.cluster.quorum.totem import Applies
-from pvefleet.corosync.report import Waits
-from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
+from pvefleet.features.corosync.report import Waits
+from pvefleet.features.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
+from pvefleet.model.quorum.totem import Applies
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs/corosync.md").read_text(encoding="utf-8")
 EFFECT = {Applies.LIVE: "live", Applies.RESTART: "after a restart"}

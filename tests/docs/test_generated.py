@@ -13,14 +13,14 @@ from types import ModuleType
 import jsonschema
 import pytest
 
-from pvefleet.access.shell.report import ExecReport
-from pvefleet.app.help.emergency_and_explain import EmergencyReport
-from pvefleet.app.registry import VIEWS
-from pvefleet.cluster.runs.report import PlanReport, RunNoteReport, RunState, ShownRun
+from pvefleet.cli.help.emergency_and_explain import EmergencyReport
+from pvefleet.cli.registry import VIEWS
 from pvefleet.core.errors import ExitCode
-from pvefleet.diagnosis.logs.report import LogsReport
-from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.status.reports import links_report, nodes_report, status_report
+from pvefleet.core.findings.catalogue import CATALOGUE
+from pvefleet.engine.reports.runs import PlanReport, RunNoteReport, RunState, ShownRun
+from pvefleet.features.access.shell.report import ExecReport
+from pvefleet.features.diagnosis.logs.report import LogsReport
+from pvefleet.features.status.reports import links_report, nodes_report, status_report
 from tests.support.in_memory.world import World
 from tests.support.report_output import present
 

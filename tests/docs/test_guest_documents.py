@@ -10,9 +10,9 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from pvefleet.guests.listing import guest_list
-from pvefleet.guests.selector import parse
-from pvefleet.snapshots.listing import snapshot_list
+from pvefleet.features.guests.listing import guest_list
+from pvefleet.features.guests.selector import parse
+from pvefleet.features.snapshots.listing import snapshot_list
 from tests.support.in_memory.world import World
 from tests.support.report_output import present
 

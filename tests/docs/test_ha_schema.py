@@ -11,7 +11,7 @@ from typing import Any
 import jsonschema
 import pytest
 
-from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report
+from pvefleet.features.ha.checks import ha_groups_report, ha_report, ha_rules_report
 from tests.support.in_memory.world import World
 from tests.support.report_output import present
 

@@ -20,12 +20,12 @@ from markdown_it.token import Token
 from fabfile import ns
 from lab.cli import demo_task
 from lab.cli import ns as lab
-from pvefleet.app.program import NodeProgram
-from pvefleet.app.ssh_program import SshProgram
+from pvefleet.cli.program import NodeProgram
+from pvefleet.cli.ssh_program import SshProgram
+from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import OnResume, Step
-from pvefleet.findings.catalogue import CATALOGUE
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = sorted((ROOT / "docs").glob("*.md"))

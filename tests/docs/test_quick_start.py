@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.access.discovered_cluster import Cluster
+from tests.features.access.discovered_cluster import Cluster
 from tests.support.ssh_client import isolated_defaults, path_with_own_ssh
 from tests.support.ssh_site import Site, site
 from tests.support.waiting import HANG_TIMEOUT_SECONDS

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.finding import Severity
-from pvefleet.findings.catalogue import CATALOGUE
+from pvefleet.core.findings.catalogue import CATALOGUE
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 

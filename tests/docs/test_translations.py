@@ -9,10 +9,10 @@ import pytest
 from babel.messages.extract import extract_from_dir
 from babel.messages.pofile import read_po
 
-from pvefleet.findings import preflight, qdevice
-from pvefleet.findings.catalogue import kind_by_code, kinds_in
-from pvefleet.views.translation import LOCALE, translator
-from pvefleet.wizards import cluster_plan, ha_checks
+from pvefleet.cli.views.translation import LOCALE, translator
+from pvefleet.core.findings import preflight, qdevice
+from pvefleet.core.findings.catalogue import kind_by_code, kinds_in
+from pvefleet.features.wizards import cluster_plan, ha_checks
 
 
 def marked_messages() -> set[str]:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.agent.installation import PROGRAM
+from pvefleet.features.agent.installation import PROGRAM
 from tests.support.ups_examples import apcupsd_script, nut_command
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 

@@ -9,17 +9,17 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.registry import procedure_class
-from pvefleet.cluster.runs.report import RunState
+from pvefleet.cli.registry import procedure_class
 from pvefleet.core.errors import NotNow, Refused
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterMatch
-from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.journal import last_epoch, read_header
 from pvefleet.engine.journal_copies import KnownRuns
+from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.section import Section
+from pvefleet.features.corosync.restart_corosync import RestartCorosync
 from tests.released.changes import CHANGES
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage

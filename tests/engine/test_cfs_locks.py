@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunReport, RunState
-from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
-from pvefleet.ha.manage_resources import RemoveGuests, SetGuests
+from pvefleet.engine.reports.runs import RunReport, RunState
+from pvefleet.features.corosync.set_totem import SetTotem
+from pvefleet.features.ha.manage_resources import RemoveGuests, SetGuests
 from tests.released.changes import CHANGES
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.stage import Stage

@@ -10,18 +10,18 @@ from pathlib import Path
 import pytest
 
 from lab.pve.ha import section
-from pvefleet.app.runs import run_details
-from pvefleet.cluster.runs.report import RunState
+from pvefleet.cli.runs import run_details
 from pvefleet.core.errors import Refused
 from pvefleet.engine import journal_copies, planning, runs
-from pvefleet.guests.replicas.jobs import JobSettings
-from pvefleet.ha.manage_groups import RemoveGroup, SetGroup
-from pvefleet.ha.manage_resources import RemoveGuests, SetGuests
-from pvefleet.ha.manage_rules import AddRule, RemoveRule, SetRule
-from pvefleet.ha.rule_request import RuleRequest
-from pvefleet.replication.apply import ApplyJobs
-from pvefleet.replication.declared_jobs import Declaration
-from pvefleet.replication.update import UpdateJob
+from pvefleet.engine.reports.runs import RunState
+from pvefleet.features.guests.replicas.jobs import JobSettings
+from pvefleet.features.ha.manage_groups import RemoveGroup, SetGroup
+from pvefleet.features.ha.manage_resources import RemoveGuests, SetGuests
+from pvefleet.features.ha.manage_rules import AddRule, RemoveRule, SetRule
+from pvefleet.features.ha.rule_request import RuleRequest
+from pvefleet.features.replication.apply import ApplyJobs
+from pvefleet.features.replication.declared_jobs import Declaration
+from pvefleet.features.replication.update import UpdateJob
 from tests.commands.record import Change
 from tests.released import clusters
 from tests.released.changes import CHANGES

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.detached_tasks import is_not_running, not_failed
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs import detached as facts
 from pvefleet.facts.runs.detached import FOLDER, TASKS, DetachedTask
 from pvefleet.facts.sources import Answer, Answers
+from pvefleet.model.runs.detached_tasks import is_not_running, not_failed
 from tests.support.in_memory.world import World
 
 pytestmark = pytest.mark.clocked

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.state_machine import (
@@ -28,6 +27,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.model.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from tests.support.in_memory.world import World
 
 FACTS = ClusterFacts("lab", "2026-11-21T03:21:04Z", ())

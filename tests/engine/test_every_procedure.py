@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import PASSED, RunState
 from pvefleet.engine import runs
+from pvefleet.engine.reports.runs import PASSED, RunState
 from tests.gates.capture import RUN
 from tests.gates.scenarios import SCENARIOS
 from tests.released.changes import CHANGES

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import CLOSED, PASSED, RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.journal import last_epoch
+from pvefleet.engine.reports.runs import CLOSED, PASSED, RunReport, RunState
 from pvefleet.engine.run_context import RunContext
 from tests.gates.capture import RUN, Scenario
 from tests.gates.scenarios import INCOMPLETE_SCENARIOS, SCENARIOS

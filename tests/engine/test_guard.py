@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine.commands import REFUSED, Command, Queued
 from pvefleet.engine.guard import (
     BASE,
@@ -30,6 +29,7 @@ from pvefleet.engine.guard import (
     split_step_output,
 )
 from pvefleet.engine.journal import Entry
+from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 
 pytestmark = pytest.mark.clocked

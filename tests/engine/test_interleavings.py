@@ -20,14 +20,14 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from pvefleet.app.registry import procedure_class
+from pvefleet.cli.registry import procedure_class
 from pvefleet.core.errors import Refused, Superseded
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.journal import last_epoch
-from pvefleet.failover.decide import FailoverOptions
-from pvefleet.failover.procedure import Failover
-from pvefleet.failover.salvage import Salvage
-from pvefleet.migration.migrate_and_failback import Failback
+from pvefleet.features.failover.decide import FailoverOptions
+from pvefleet.features.failover.procedure import Failover
+from pvefleet.features.failover.salvage import Salvage
+from pvefleet.features.migration.migrate_and_failback import Failback
 from tests.support import write_tracking_stage as tracking
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage

@@ -12,18 +12,18 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunReport, RunState
-from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
-from pvefleet.corosync.refresh_node import RefreshNode
-from pvefleet.corosync.set_totem import SetTotem
-from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
-from pvefleet.migration.ha_migrate import MigrateGuest
-from pvefleet.snapshots.delete_and_prune import PruneSnapshots
-from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.rollback import RollbackGuest
-from pvefleet.snapshots.unlock import UnlockGuest
+from pvefleet.engine.reports.runs import RunReport, RunState
+from pvefleet.features.corosync.expected_votes.procedure import SetExpectedVotes
+from pvefleet.features.corosync.refresh_node import RefreshNode
+from pvefleet.features.corosync.set_totem import SetTotem
+from pvefleet.features.corosync.test_link import TestLink as LinkTest
+from pvefleet.features.migration.ha_migrate import MigrateGuest
+from pvefleet.features.snapshots.delete_and_prune import PruneSnapshots
+from pvefleet.features.snapshots.retention import Keep
+from pvefleet.features.snapshots.rollback import RollbackGuest
+from pvefleet.features.snapshots.unlock import UnlockGuest
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunState, TakenRisk
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine.codec import BadJournal
 from pvefleet.engine.journal import (
@@ -19,6 +18,7 @@ from pvefleet.engine.journal import (
     run_state,
     step_history,
 )
+from pvefleet.engine.reports.runs import RunState, TakenRisk
 from pvefleet.engine.state_machine import Phase
 
 AT = "2026-11-21T03:21:04Z"

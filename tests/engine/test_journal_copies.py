@@ -6,11 +6,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine import journal_copies
 from pvefleet.engine.guard import MAX_KEPT_RUNS
 from pvefleet.engine.journal import FORMAT, Entry, Header
+from pvefleet.engine.reports.runs import RunState
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.corosync.restart_corosync import RestartCorosync
+from pvefleet.features.corosync.restart_corosync import RestartCorosync
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run

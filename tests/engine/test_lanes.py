@@ -11,8 +11,6 @@ from typing import ClassVar
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunEvent, RunReport, RunState
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.core.finding import Finding
 from pvefleet.engine import detached, journal_copies, planning, runs
@@ -22,10 +20,12 @@ from pvefleet.engine.journal import Entry
 from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.reports.runs import RunEvent, RunReport, RunState
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage

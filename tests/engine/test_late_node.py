@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine import journal_copies, runs
+from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.step_execution import superseded_error
-from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.features.snapshots.create import CreateSnapshots
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import NotNow, PvefleetError
 from pvefleet.engine import lease
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import Lease
+from pvefleet.engine.reports.runs import RunState
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 

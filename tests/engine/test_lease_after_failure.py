@@ -9,8 +9,6 @@ from typing import ClassVar
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunReport, RunState
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
 from pvefleet.core.advice import remark, suggest
 from pvefleet.core.errors import ExitCode, LocalFailure
 from pvefleet.core.finding import Finding
@@ -18,9 +16,11 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.steps import ActionStep, Revert, Step, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.verdict import MET, Verdict, failed_permanently
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, run_change
-from pvefleet.cluster.runs.report import RunNoteReport, RunState
+from pvefleet.cli.change import ChangeOptions, run_change
 from pvefleet.core.errors import NodeUnfit, Refused
+from pvefleet.core.findings.storage import DISK_FULL, ROOT_READ_ONLY
 from pvefleet.engine import journal_copies, lease, planning, runs
 from pvefleet.engine.lease import Lease, LeaseHeld
+from pvefleet.engine.reports.runs import RunNoteReport, RunState
 from pvefleet.facts.runs.storage import RUN_STORAGE, RunStorage
-from pvefleet.failover.decide import FailoverOptions
-from pvefleet.failover.procedure import Failover
-from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
+from pvefleet.features.failover.decide import FailoverOptions
+from pvefleet.features.failover.procedure import Failover
 from tests.released.changes import CHANGES
 from tests.released.journals import RUN, run_until_killed
 from tests.support.failover_stage import stage_with_dead_node

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import ExitCode
+from pvefleet.engine.reports.runs import RunState
 from tests.gates.scenarios import SCENARIOS
 from tests.support.failed_runs import FailedRun, find_leftover
 from tests.support.native_leftovers import Ending

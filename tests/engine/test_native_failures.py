@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.engine import runs
+from pvefleet.engine.reports.runs import RunReport, RunState
 from tests.gates import scenarios
 from tests.gates.capture import RUN
 from tests.released.changes import CHANGES

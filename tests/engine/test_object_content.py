@@ -8,12 +8,12 @@ from hashlib import sha256
 
 import pytest
 
+from pvefleet.core.node_runtime.allow_list.lines import placeholder
 from pvefleet.engine.object_states import Observation, changed_parts, observe_objects
 from pvefleet.engine.steps import blocked_step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.node_runtime.allow_list.lines import placeholder
 from tests.support.in_memory.world import World
 
 TARGETS = (Target(100, Access.DISCARDS), Target(100, Access.DISCARDS, job="100-0"))

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app import consent, run_review
+from pvefleet.cli import consent, run_review
 from pvefleet.core.errors import NotNow
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from tests.gates.faults import TIMED_OUT

@@ -11,7 +11,7 @@ import pytest
 from pvefleet.core.remote_files import run_command_line, run_script
 from pvefleet.engine import logbook
 from pvefleet.engine.guard import BASE
-from pvefleet.fleet.local import LocalNode
+from pvefleet.transport.local import LocalNode
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.clocked

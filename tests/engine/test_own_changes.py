@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import runs
 from pvefleet.engine.journal import read_entries, read_header
+from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.review import reads_for, review_run
 from tests.gates.capture import RUN, Scenario
 from tests.gates.scenarios import SCENARIOS

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.core.errors import Refused
-from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning
 from pvefleet.engine.poller import Poller
-from pvefleet.maintenance.drain_node import Drain
-from pvefleet.recovery.node_restore.procedure import RestoreNode
+from pvefleet.features.certificates.renew_certificates import RenewCertificates
+from pvefleet.features.corosync.restart_corosync import RestartCorosync
+from pvefleet.features.maintenance.drain_node import Drain
+from pvefleet.features.recovery.node_restore.procedure import RestoreNode
 from tests.support.certificate_stage import make_certificate_stage
 from tests.support.drain_stage import make_drain_stage
 from tests.support.in_memory.stage import Stage

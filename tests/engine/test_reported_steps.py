@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.verdict import MET
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.run_report import reported_steps
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import VerificationStep
+from pvefleet.model.verdict import MET
 
 CLEAR = VerificationStep(
     id="clear", title="clear what is left", done=(lambda _: MET,), timeout=1.0, hidden_if_done=True

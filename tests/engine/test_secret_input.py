@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.certificates.acme import AcmeNode, RegisterAcmeAccount
 from pvefleet.engine.commands import REFUSED, Command, Queued, with_hidden_input
 from pvefleet.engine.guard import BASE, SET_ENVIRONMENT, StepCommands, commands_script, first_failure, split_step_output
 from pvefleet.engine.steps import commands_of
+from pvefleet.features.certificates.acme import AcmeNode, RegisterAcmeAccount
 from tests.support.waiting import HANG_TIMEOUT_SECONDS, wait_until
 
 pytestmark = pytest.mark.clocked

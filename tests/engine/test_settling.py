@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cluster.verdict import MET, unmet
 from pvefleet.engine.commands import Command
 from pvefleet.engine.settling import Settling
 from pvefleet.engine.steps import ActionStep
+from pvefleet.model.verdict import MET, unmet
 from tests.support.in_memory.world import World
 
 STEP = ActionStep(

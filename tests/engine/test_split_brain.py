@@ -7,17 +7,17 @@ from pathlib import Path
 import pytest
 
 from fabfile import ns
-from pvefleet.cluster.runs.report import RunNoteReport, RunReport, RunState
-from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown, plan_emergency
 from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.findings.quorum import SPLIT_BRAIN
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.lanes import actions_of
+from pvefleet.engine.reports.runs import RunNoteReport, RunReport, RunState
 from pvefleet.engine.split_brain import SplitBrainWatch
 from pvefleet.facts.base import BASE, QUORUM
-from pvefleet.findings.quorum import SPLIT_BRAIN
-from pvefleet.guest_power.procedures import StartGuests, StopGuests
-from pvefleet.runbooks.list_show_print_command import show_runbook
+from pvefleet.features.cluster_power.emergency.procedure import EmergencyShutdown, plan_emergency
+from pvefleet.features.guest_power.procedures import StartGuests, StopGuests
+from pvefleet.features.runbooks.list_show_print_command import show_runbook
 from tests.released.changes import CHANGES
 from tests.released.journals import RUN, plan_and_run, run_until_killed
 from tests.support.fleets import fleet_of

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import Refused
 from pvefleet.engine import journal_copies, lease
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.logbook import Logbook
+from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.stale_leases import take_lease
 from tests.support.in_memory.stage import Stage

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.verdict import MET
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.node import Node
 from pvefleet.engine import lease, runs, step_execution
@@ -19,6 +18,7 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.state_machine import Failed, NotRun
 from pvefleet.engine.step_execution import StepExecution
 from pvefleet.engine.steps import ActionStep
+from pvefleet.model.verdict import MET
 from tests.gates.scenarios import SCENARIOS
 from tests.support.in_memory.call import Call, Interrupted
 from tests.support.in_memory.stage import Stage

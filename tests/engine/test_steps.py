@@ -10,7 +10,6 @@ from typing import Any, get_args
 import pytest
 
 import pvefleet
-from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, InvalidStep, OnResume, Revert, Step, VerificationStep
@@ -18,6 +17,7 @@ from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
 from tests.gates.scenarios import SCENARIOS
 
 FACTS = ClusterFacts("lab", "2026-11-21T03:21:04Z", ())

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import journal_copies, lease, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.procedure import Procedure
-from pvefleet.guests.unlock import RemoveLock
-from pvefleet.snapshots.create import CreateSnapshots
-from pvefleet.snapshots.rollback import RollbackGuest
+from pvefleet.engine.reports.runs import RunReport, RunState
+from pvefleet.features.guests.unlock import RemoveLock
+from pvefleet.features.snapshots.create import CreateSnapshots
+from pvefleet.features.snapshots.rollback import RollbackGuest
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run

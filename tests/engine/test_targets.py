@@ -8,8 +8,6 @@ from pathlib import Path
 import pytest
 
 from parsers import guest_conf
-from pvefleet.cluster.guest_identity import identity_of, is_same_guest
-from pvefleet.cluster.verdict import MET, first_unmet
 from pvefleet.engine.commands import Command
 from pvefleet.engine.identity_gates import ExpectedObjects, with_identity_gates
 from pvefleet.engine.lanes import Lane, steps_and_undo_steps
@@ -17,6 +15,8 @@ from pvefleet.engine.object_states import observe_objects, targets_of
 from pvefleet.engine.steps import ActionStep, OnResume, VerificationStep, actions_in
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.model.guests.identity import identity_of, is_same_guest
+from pvefleet.model.verdict import MET, first_unmet
 from tests.gates.capture import check_name
 from tests.gates.faults import TIMED_OUT
 from tests.gates.scenarios import SCENARIOS

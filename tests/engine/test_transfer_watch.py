@@ -9,10 +9,9 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunState
-from pvefleet.cluster.verdict import unmet
 from pvefleet.engine import planning, runs
 from pvefleet.engine.commands import UNLIMITED
+from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.settling import wait_state
 from pvefleet.engine.state_machine import Settle
 from pvefleet.engine.steps import VerificationStep
@@ -20,12 +19,13 @@ from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers, TransferWat
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS, TransferKind
 from pvefleet.facts.section import Reads
-from pvefleet.maintenance.drain_node import Drain
-from pvefleet.maintenance.shutdown_node import Shutdown
-from pvefleet.migration.ha_migrate import MigrateGuest
-from pvefleet.migration.migrate_and_failback import Migrate
-from pvefleet.snapshots.delete_and_prune import DeleteSnapshots
-from pvefleet.snapshots.rollback import RollbackGuest
+from pvefleet.features.maintenance.drain_node import Drain
+from pvefleet.features.maintenance.shutdown_node import Shutdown
+from pvefleet.features.migration.ha_migrate import MigrateGuest
+from pvefleet.features.migration.migrate_and_failback import Migrate
+from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots
+from pvefleet.features.snapshots.rollback import RollbackGuest
+from pvefleet.model.verdict import unmet
 from tests.support.drain_stage import make_drain_world
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.runs.report import PlanReport
 from pvefleet.core.errors import Refused
 from pvefleet.engine import planning
 from pvefleet.engine.procedure import Procedure
-from pvefleet.maintenance.drain_node import Drain
-from pvefleet.migration.migrate_and_failback import Migrate
+from pvefleet.engine.reports.runs import PlanReport
+from pvefleet.features.maintenance.drain_node import Drain
+from pvefleet.features.migration.migrate_and_failback import Migrate
 from tests.released.changes import CHANGES
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.stage import Stage

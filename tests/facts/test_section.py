@@ -7,11 +7,11 @@ from collections import defaultdict
 import pytest
 
 from pvefleet.facts.base import BASE, QUORUM
-from pvefleet.facts.boot.next_boot import NEXT_BOOT
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import HOST_RESOURCES, ROOM, STORAGES
+from pvefleet.facts.host.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind, Unread, observations_at, observations_in
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import SETTINGS, SETTINGS_SOURCES

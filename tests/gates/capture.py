@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from pvefleet.cluster.verdict import Check, evaluate
 from pvefleet.core.evidence import Proof
 from pvefleet.engine import journal_copies, planning, runs, scheduler
 from pvefleet.engine.acceptance import Accept
@@ -24,6 +23,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.quorum.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Section
+from pvefleet.model.verdict import Check, evaluate
 from tests.gates.source import guarded_lanes, trace_lanes
 from tests.support.in_memory.stage import Stage
 

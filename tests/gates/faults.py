@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.facts.pve.key_pairs import CA_KEY
+from pvefleet.features.certificates.sources.key_pairs import CA_KEY
 from tests.gates.capture import State
 from tests.support import certificates
 from tests.support.boot_answers import MISSING_DISK

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pvefleet.cluster.verdict import first_unmet
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets, with_identity_gates
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.object_states import ObjectState, sections_for, state_of
 from pvefleet.engine.steps import ActionStep
+from pvefleet.model.verdict import first_unmet
 from tests.gates.capture import Gate
 
 ANOTHER = ObjectState({"type": "another", "target": "another"})

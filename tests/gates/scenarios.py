@@ -8,12 +8,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown
-from pvefleet.cluster_power.startup_order import ClusterGuest
-from pvefleet.findings.failover import HA_NOT_RECOVERING, UNREPLICATED_DATA
-from pvefleet.guests.replicas.jobs import JobSettings
-from pvefleet.maintenance.ceph_steps import CephBefore
-from pvefleet.replication.declared_jobs import Declaration
+from pvefleet.core.findings.failover import HA_NOT_RECOVERING, UNREPLICATED_DATA
+from pvefleet.features.cluster_power.emergency.procedure import EmergencyShutdown
+from pvefleet.features.cluster_power.startup_order import ClusterGuest
+from pvefleet.features.guests.replicas.jobs import JobSettings
+from pvefleet.features.maintenance.ceph_steps import CephBefore
+from pvefleet.features.replication.declared_jobs import Declaration
 from tests.gates import faults
 from tests.gates.capture import RUN, Scenario
 from tests.released import clusters

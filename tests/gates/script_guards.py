@@ -10,14 +10,14 @@ from pathlib import Path
 from pkgutil import resolve_name
 
 import pvefleet
-from pvefleet.membership.reset import start_reset
-from pvefleet.node_runtime.scripts import shell_script
+from pvefleet.core.node_runtime.scripts import shell_script
+from pvefleet.features.membership.reset import start_reset
 from tests.gates.script_sandbox import Result, run_in_sandbox
 from tests.gates.shell_conditions import Condition, find_conditions
 
 TABLE = Path(__file__).with_name("script_guards.txt")
 _PRODUCT = Path(pvefleet.__file__).parent
-_CHANGE_NOTHING = ("facts/", "fleet/ssh/askpass.sh")
+_CHANGE_NOTHING = ("facts/", "transport/ssh/askpass.sh")
 _GUARD_KEYS = ("true", "false", "without")
 _ROW_KEYS = {"script", "given", "with", "change", "hazard", *_GUARD_KEYS}
 _EXEMPTIONS = ("no-guard", "untested")
@@ -36,7 +36,7 @@ def load_script(name: str) -> str:
     """Return the text of a ``.sh`` file or of a constant, whose *name* is relative to the package."""
     if name.endswith(".sh"):
         return shell_script("pvefleet", name)
-    if name == "membership.reset.start_reset":
+    if name == "features.membership.reset.start_reset":
         return max(start_reset("pve01", (), login_keys=("LOGIN",), onboot_off=(110,)).argv, key=len)
     return resolve_name(f"pvefleet.{name}")
 

@@ -132,7 +132,7 @@ def _sets_gate(code: ast.AST) -> bool:
 
 def _has_other_check(module: ast.Module) -> bool:
     nodes = list(ast.walk(module))
-    imports = (node for node in nodes if isinstance(node, ast.ImportFrom) and node.module == "pvefleet.cluster.verdict")
+    imports = (node for node in nodes if isinstance(node, ast.ImportFrom) and node.module == "pvefleet.model.verdict")
     is_imported = any(alias.name == "Check" for node in imports for alias in node.names)
     return not is_imported and any(isinstance(node, ast.Name) and node.id == "Check" for node in nodes)
 

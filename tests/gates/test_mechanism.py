@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.cluster_health import all_links_connected
 from pvefleet.facts.base import BASE
+from pvefleet.model.cluster_health import all_links_connected
 from tests.gates.source import Trace, unevaluated_gates
 from tests.gates.suggest import suggest
 from tests.gates.table import TABLE, Gates, gates_of, problems, read_rows, untested
 
 PROCEDURE = "guest.resume"
-IMPORTS = "from __future__ import annotations\nfrom pvefleet.cluster.verdict import Check\n"
+IMPORTS = "from __future__ import annotations\nfrom pvefleet.model.verdict import Check\n"
 KEY = (PROCEDURE, "resume/100")
 ALL_ROWS = tuple(read_rows(TABLE.read_text()))
 ROWS = [row for row in ALL_ROWS if row.scenario == PROCEDURE]

@@ -13,9 +13,9 @@ from io import TextIOWrapper
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from pvefleet.agent import black_box_content
 from pvefleet.core.bmc import BmcUnreachable
 from pvefleet.core.release import VERSION
+from pvefleet.features.agent import black_box_content
 from tests.advice.clusters import prepare_world
 from tests.advice.follower import DeadEnd
 from tests.advice.memory_backend import MemoryBackend

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.bmc import BmcUnreachable
-from pvefleet.membership import connectivity
+from pvefleet.features.membership import connectivity
 from tests.advice.clusters import Cluster, Layout, prepare_world
 from tests.advice.follower import EarlyOk, NoWayForward
 from tests.advice.memory_backend import MemoryBackend

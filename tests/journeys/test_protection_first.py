@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.advice.symptoms import causes_first
+from pvefleet.cli.views.headline import next_step
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.findings.guests import IMPORT_PENDING
+from pvefleet.core.findings.jobs import REPLICATION_OVERWRITES_DATA
+from pvefleet.core.findings.kind import Kind
+from pvefleet.core.findings.node import NODE_DOWN
+from pvefleet.core.findings.quorum import SPLIT_BRAIN
+from pvefleet.core.findings.replication import GUEST_NOT_AT_JOB_SOURCE
 from pvefleet.core.program import PROGRAM
-from pvefleet.findings.guests import IMPORT_PENDING
-from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
-from pvefleet.findings.kind import Kind
-from pvefleet.findings.node import NODE_DOWN
-from pvefleet.findings.quorum import SPLIT_BRAIN
-from pvefleet.findings.replication import GUEST_NOT_AT_JOB_SOURCE
-from pvefleet.status.command import cluster_status
-from pvefleet.views.headline import next_step
+from pvefleet.features.status.command import cluster_status
+from pvefleet.model.advice.symptoms import causes_first
 from tests.journeys.ha_recovery import HOME, HaRecovery
 from tests.journeys.operator import STATUS, Operator
 from tests.support.fleets import fleet_of

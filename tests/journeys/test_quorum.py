@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import SKIPPED
+from pvefleet.engine.reports.runs import SKIPPED
 from pvefleet.engine.state_machine import Phase
-from pvefleet.runbooks.run_report import journaled_runbook, run_report
+from pvefleet.features.runbooks.run_report import journaled_runbook, run_report
 from tests.advice.clusters import Cluster, Layout
 from tests.journeys.limits import assert_at_most
 from tests.journeys.operator import Goal, Operator

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.core.program import PROGRAM
-from pvefleet.evidence.statements import MAX_AGE
+from pvefleet.engine.statements import MAX_AGE
 from tests.journeys.dead_node import CT, VM, Setup, Storage
 from tests.journeys.dead_node_prompts import ACCEPT, FAILOVER, HOW, IS_OFF, POWER_OFF, STATED, Site
 

@@ -7,11 +7,11 @@ from unittest.mock import patch
 
 import pytest
 
+from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.advice_needs import FIND_RECOVERED_GUESTS, RECENT_BOOT_SECONDS
 from pvefleet.facts.pve.ha import HA
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests import owed_program
+from pvefleet.features.guests import owed_program
 from tests.journeys.dead_node import CT, GUESTS, SETUPS, VM, DeadNode
 from tests.journeys.operator import STATUS
 from tests.support.in_memory.process import Killed

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.app import change
-from pvefleet.cluster.runs.report import PlanReport, RunReport, RunState
+from pvefleet.cli import change
+from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
 from tests.manual_changes import oracle
 from tests.manual_changes.actions import HOUR, Action, Person, do_nothing
 from tests.manual_changes.aftermath import SETTLING_SECONDS, collected_violations, let_proxmox_work

@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 
 from lab.pve.cfs import CommandError
-from pvefleet.app import runs as run_commands
-from pvefleet.cluster.runs.report import RunEvent, RunReport
+from pvefleet.cli import runs as run_commands
 from pvefleet.engine import runs
 from pvefleet.engine.planning import Planned
+from pvefleet.engine.reports.runs import RunEvent, RunReport
 from pvefleet.engine.run_context import RunContext
 from tests.gates.capture import Scenario
 from tests.manual_changes.aftermath import SETTLING_SECONDS, collected_violations, let_proxmox_work

@@ -7,13 +7,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from pvefleet.cluster.runs.report import PASSED, RunState, RunStep
 from pvefleet.core.command_ids import command_id, is_run_of_command
 from pvefleet.engine.journal import Entry, run_state
+from pvefleet.engine.reports.runs import PASSED, RunState, RunStep
 from pvefleet.engine.state_machine import Phase
-from pvefleet.runbooks.conditions import describes_outage
-from pvefleet.runbooks.filled import FilledStep
-from pvefleet.runbooks.run_report import journaled_runbook, run_report
+from pvefleet.features.runbooks.conditions import describes_outage
+from pvefleet.features.runbooks.filled import FilledStep
+from pvefleet.features.runbooks.run_report import journaled_runbook, run_report
 from tests.manual_changes.runbook_scenarios import RunbookScenario
 from tests.support.in_memory.call import Call
 from tests.support.runbook_player import BYSTANDER, Killed, Screen

@@ -15,17 +15,17 @@ from typing import Any
 
 import pytest
 
-from pvefleet.app import runs as run_commands
-from pvefleet.cluster.runs.report import RunEvent, RunReport, RunState
-from pvefleet.cluster.verdict import Verdict
+from pvefleet.cli import runs as run_commands
 from pvefleet.core.errors import PvefleetError, Refused
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lanes import actions_of
 from pvefleet.engine.planning import Planned
+from pvefleet.engine.reports.runs import RunEvent, RunReport, RunState
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.settling import Settling
+from pvefleet.model.verdict import Verdict
 from tests.gates.capture import Scenario
 from tests.manual_changes import oracle
 from tests.manual_changes.actions import DAY, Action, Ledger, Person, do_nothing

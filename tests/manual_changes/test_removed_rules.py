@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.verdict import MET
 from pvefleet.engine import manual_changes, reverts, unreplicated_data
 from pvefleet.engine.identity_gates import ExpectedObjects
 from pvefleet.engine.manual_changes import ManualChanges
-from pvefleet.failover import takeover_steps
+from pvefleet.features.failover import takeover_steps
+from pvefleet.model.verdict import MET
 from tests.manual_changes import actions
 from tests.manual_changes.command_lines import COMMAND_LINES, SNAPSHOT
 from tests.manual_changes.open_prompt import play_open_prompt

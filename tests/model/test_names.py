@@ -4,8 +4,8 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
+from pvefleet.model.guests.ownership import reported_owner
 from pvefleet.model.names import node_names
-from pvefleet.model.ownership import reported_owner
 from tests.support.in_memory.world import World
 
 PRODUCT = Path(__file__).parents[2] / "pvefleet"

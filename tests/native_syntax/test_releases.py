@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from pvefleet.engine.steps import ActionStep, actions_in
-from pvefleet.runbooks.filling import fill_runbook, templates_for
-from pvefleet.runbooks.grammar import parse_runbook
-from pvefleet.runbooks.library_command import SHIPPED
-from pvefleet.runbooks.parameters import resolve_parameters
-from pvefleet.runbooks.values import cluster_values
-from tests.findings.cases.table import CASES
-from tests.findings.change_cases.table import CHANGE_CASES
+from pvefleet.features.runbooks.filling import fill_runbook, templates_for
+from pvefleet.features.runbooks.grammar import parse_runbook
+from pvefleet.features.runbooks.library_command import SHIPPED
+from pvefleet.features.runbooks.parameters import resolve_parameters
+from pvefleet.features.runbooks.values import cluster_values
+from tests.core.findings.cases.table import CASES
+from tests.core.findings.change_cases.table import CHANGE_CASES
 from tests.gates.scenarios import SCENARIOS
 from tests.native_syntax.syntax import RELEASES, native_calls, syntax_error
 from tests.support.failover_world import failover_facts

@@ -7,8 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from unittest.mock import patch
 
-from pvefleet.facts.database.check_program import DATABASE_FILE, PLACEHOLDER, check_node, read_files
-from pvefleet.recovery.database.swap_program import SwapOrder
+from pvefleet.features.recovery.database.swap_program import SwapOrder
+from pvefleet.features.recovery.sources.database_check_program import DATABASE_FILE, PLACEHOLDER, check_node, read_files
 from tests.support.database_stage import NODE, REPAIR_ID, Host
 from tests.support.in_memory.process import Killed
 

@@ -16,20 +16,20 @@ from typing import Any
 
 import pytest
 
-from pvefleet.agent.alerts.settings_file import read_settings_file
-from pvefleet.app.change import ChangeOptions
+from pvefleet.cli.change import ChangeOptions
 from pvefleet.core.fingerprint import ClusterFingerprint
-from pvefleet.fleet.environment import current_environment
-from pvefleet.fleet.inventory import load_inventory
-from pvefleet.ha.suspended_rules import split_comment
-from pvefleet.recovery.backup.open_command import open_backup, passphrase_source
-from pvefleet.recovery.backup.retention import INDEX, read_index
-from pvefleet.replication.jobs_command import apply
-from pvefleet.runbooks.recovery_history_command import last_rehearsals
-from pvefleet.status.waivers_command import load_waivers
-from pvefleet.wizards.cluster_command import wizard
-from pvefleet.wizards.command import read_answers
-from pvefleet.wizards.ha_report import HaAnswers
+from pvefleet.features.agent.alerts.settings_file import read_settings_file
+from pvefleet.features.ha.suspended_rules import split_comment
+from pvefleet.features.recovery.backup.open_command import open_backup, passphrase_source
+from pvefleet.features.recovery.backup.retention import INDEX, read_index
+from pvefleet.features.replication.jobs_command import apply
+from pvefleet.features.runbooks.recovery_history_command import last_rehearsals
+from pvefleet.features.status.waivers_command import load_waivers
+from pvefleet.features.wizards.cluster_command import wizard
+from pvefleet.features.wizards.command import read_answers
+from pvefleet.features.wizards.ha_report import HaAnswers
+from pvefleet.transport.environment import current_environment
+from pvefleet.transport.inventory import load_inventory
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS

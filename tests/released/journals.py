@@ -10,11 +10,11 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from pvefleet.app.registry import procedure_class
-from pvefleet.cluster.runs.report import RunReport
+from pvefleet.cli.registry import procedure_class
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.journal import read_header
+from pvefleet.engine.reports.runs import RunReport
 from tests.commands.record import Change
 from tests.released.changes import CHANGES
 from tests.support.in_memory.node import NOW

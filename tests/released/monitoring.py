@@ -9,14 +9,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from pvefleet.agent.alerts.event import AlertEvent, EventState, event_document
-from pvefleet.agent.alerts.senders import run_hook
-from pvefleet.agent.alerts.settings import Hook
-from pvefleet.findings.links import LINK_DOWN
-from pvefleet.findings.node import NODE_DOWN
-from pvefleet.status.check import check_report, checked_sections
-from pvefleet.status.check_report import Waiver
-from pvefleet.status.metrics import METRICS, metrics_text
+from pvefleet.core.findings.links import LINK_DOWN
+from pvefleet.core.findings.node import NODE_DOWN
+from pvefleet.features.agent.alerts.event import AlertEvent, EventState, event_document
+from pvefleet.features.agent.alerts.senders import run_hook
+from pvefleet.features.agent.alerts.settings import Hook
+from pvefleet.features.status.check import check_report, checked_sections
+from pvefleet.features.status.check_report import Waiver
+from pvefleet.features.status.metrics import METRICS, metrics_text
 from tests.support.backup_scenarios import (
     make_backed_up_world,
 )

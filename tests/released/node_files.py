@@ -9,11 +9,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-from pvefleet.agent.alerts.settings import load_settings
-from pvefleet.agent.alerts.state import parse_state
-from pvefleet.agent.alerts.state_on_node import serve
-from pvefleet.cluster_power.emergency.record import RECORDS, read_records
-from pvefleet.cluster_power.emergency.restore import as_shutdown_premise
+from pvefleet.cli.objectives import objectives_of, with_installed_objectives
 from pvefleet.core.inventory import Policy
 from pvefleet.engine.announcement import read_announcement
 from pvefleet.engine.blockers import awaited_guests
@@ -21,15 +17,13 @@ from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import read_entries, read_header, step_failures
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.object_states import recorded_objects
+from pvefleet.engine.statements import journaled_statements
 from pvefleet.engine.stopped_runs import has_held_up_rescue
-from pvefleet.evidence.statements import journaled_statements
 from pvefleet.facts.agent import alerts
 from pvefleet.facts.agent.black_box import LAST_HEALTHY
 from pvefleet.facts.backup import trials as restore_tests
-from pvefleet.facts.backup.keys import BACKUP_KEYS
 from pvefleet.facts.backup.node_restore import RESTORE_STATE
 from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.changes import journal_on_node
 from pvefleet.facts.changes.items import Value
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
@@ -37,10 +31,16 @@ from pvefleet.facts.runs.held_run import FOLDER, RUNS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.sources import ParseCache
-from pvefleet.fleet.objectives import objectives_of, with_installed_objectives
-from pvefleet.guests.backup import hold_program
-from pvefleet.recovery.guest_restore.trial_host_program import Host
-from pvefleet.status.waivers_command import load_waivers
+from pvefleet.features.agent.alerts.settings import load_settings
+from pvefleet.features.agent.alerts.state import parse_state
+from pvefleet.features.agent.alerts.state_on_node import serve
+from pvefleet.features.changes.sources import journal_on_node
+from pvefleet.features.cluster_power.emergency.record import RECORDS, read_records
+from pvefleet.features.cluster_power.emergency.restore import as_shutdown_premise
+from pvefleet.features.guests.backup import hold_program
+from pvefleet.features.recovery.guest_restore.trial_host_program import Host
+from pvefleet.features.status.sources.backup_keys import BACKUP_KEYS
+from pvefleet.features.status.waivers_command import load_waivers
 from tests.released.reports import replay
 from tests.support import local_sources
 from tests.support.waiting import HANG_TIMEOUT_SECONDS

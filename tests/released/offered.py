@@ -10,12 +10,12 @@ from invoke.parser.argument import Argument
 import parsers
 import tasks as on_a_node
 from fabfile import ns as from_a_workstation
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.findings.catalogue import CATALOGUE
+from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.replay.older_outputs import POOLS_OF_PAUSED_VMS
 from pvefleet.facts.section import all_sections
-from pvefleet.findings.catalogue import CATALOGUE
 from tests.parsers.cases import valid_cases
 from tests.released.monitoring import alert_fields, metrics
 from tests.released.python_api import python_names

@@ -12,16 +12,16 @@ from typing import Any
 
 import pytest
 
-from pvefleet.agent.alerts.outbox import Outbox
-from pvefleet.agent.alerts.senders import Attempt
-from pvefleet.agent.alerts.settings import load_settings
+from pvefleet.cli.evidence.statement_journal import _revocation_marker
 from pvefleet.engine.journal import read_header
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.evidence.statement_journal import _revocation_marker
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE
-from pvefleet.facts.database.check_program import node_report, read_files
-from pvefleet.recovery.backup.retention import INDEX, read_index
-from pvefleet.recovery.backup.store_command import remove_expired
+from pvefleet.features.agent.alerts.outbox import Outbox
+from pvefleet.features.agent.alerts.senders import Attempt
+from pvefleet.features.agent.alerts.settings import load_settings
+from pvefleet.features.recovery.backup.retention import INDEX, read_index
+from pvefleet.features.recovery.backup.store_command import remove_expired
+from pvefleet.features.recovery.sources.database_check_program import node_report, read_files
 from tests.released.database_swap import SWAP, load_swap, repair
 from tests.released.files import RELEASE_DIRECTORIES, releases_with, state_in
 from tests.released.node_files import NODE_READERS, below, copy_node, node_meaning

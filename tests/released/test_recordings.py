@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine.journal import read_entries, read_header
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.runbooks.execution import RunbookExecutor
-from pvefleet.runbooks.run_report import awaited_confirmation, journaled_runbook, run_report
+from pvefleet.engine.reports.runs import RunState
+from pvefleet.features.runbooks.execution import RunbookExecutor
+from pvefleet.features.runbooks.run_report import awaited_confirmation, journaled_runbook, run_report
 from tests.released.files import LAST_RELEASE, RELEASE_DIRECTORIES, releases_with
 from tests.released.reports import OWN_RUNBOOK, Result, recorded_reports, replay, unpack
 from tests.support.scenarios.json_differences import removed_or_changed_values

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.backup_on_node import keep
 from pvefleet.engine.codec import encode
-from pvefleet.guests import rescue
+from pvefleet.engine.reports.runs import RunState
+from pvefleet.features.guests import rescue
 from tests.commands.cluster import CHAIN
 from tests.commands.record import Change
 from tests.released.changes import CHANGES

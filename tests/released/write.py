@@ -19,13 +19,13 @@ from pathlib import Path
 from lab.pve.pmxcfs.memdb import Change as Put
 from lab.pve.pmxcfs.memdb import Memdb
 from lab.pve.pmxcfs.store import Store
-from pvefleet.diagnosis.logs import command as logs
 from pvefleet.engine.backups import backup_program
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.replay import recording
-from pvefleet.ha.suspended_rules import SuspendedRule
-from pvefleet.runbooks import recovery_history_command
-from pvefleet.runbooks.drill import PastRecovery
+from pvefleet.features.diagnosis.logs import command as logs
+from pvefleet.features.ha.suspended_rules import SuspendedRule
+from pvefleet.features.runbooks import recovery_history_command
+from pvefleet.features.runbooks.drill import PastRecovery
 from tests.released import offered
 from tests.released.changes import CHANGES
 from tests.released.clusters import certificate

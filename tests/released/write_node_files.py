@@ -14,7 +14,7 @@ from pathlib import Path
 
 from lab import database_faults, scenes
 from lab.client import Lab
-from pvefleet.recovery.backup.encryption import encrypt
+from pvefleet.features.recovery.backup.encryption import encrypt
 from tests.released.reports import run_fab
 from tests.support.fab_process import FabProcess
 from tests.support.waiting import wait_for_script, wait_until

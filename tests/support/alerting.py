@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from pvefleet.agent.alerts.decision import after_delivery, decide
-from pvefleet.agent.alerts.event import AlertEvent
-from pvefleet.agent.alerts.run_silence import AnnouncementCopy
-from pvefleet.agent.alerts.snapshot import Snapshot, take_snapshot
-from pvefleet.agent.alerts.state import AlertState, parse_state, serialize_state
-from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy
 from pvefleet.core.finding import Finding
-from pvefleet.status.check import check_report, checked_sections
-from pvefleet.status.check_report import Waiver
+from pvefleet.features.agent.alerts.decision import after_delivery, decide
+from pvefleet.features.agent.alerts.event import AlertEvent
+from pvefleet.features.agent.alerts.run_silence import AnnouncementCopy
+from pvefleet.features.agent.alerts.snapshot import Snapshot, take_snapshot
+from pvefleet.features.agent.alerts.state import AlertState, parse_state, serialize_state
+from pvefleet.features.agent.alerts.stopped_runbooks import RunbookCopy
+from pvefleet.features.status.check import check_report, checked_sections
+from pvefleet.features.status.check_report import Waiver
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import facts_of
 from tests.support.in_memory.world import World

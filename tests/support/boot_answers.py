@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.core.finding import Finding
-from pvefleet.diagnosis.boot_check.report import SECTIONS, BootCheckReport, boot_check_report
+from pvefleet.features.diagnosis.boot_check.report import SECTIONS, BootCheckReport, boot_check_report
 from tests.support.in_memory.world import World
 
 FIXTURES = Path(__file__).parents[1] / "fixtures/boot/captured"

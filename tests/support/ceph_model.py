@@ -1,6 +1,6 @@
 """An in-memory model of Ceph, for the commands that pvefleet runs.
 
-An OSD or monitor is down while its node is, and recovery is immediate. tests/cluster/test_ceph_model.py compares the
+An OSD or monitor is down while its node is, and recovery is immediate. tests/model/ceph/test_ceph_model.py compares the
 model with recorded answers of real Ceph.
 """
 

@@ -10,21 +10,21 @@ from dataclasses import dataclass, replace
 from lab.client import Lab
 from lab.scenes import shell
 from lab.spec import CEPH_POOL
-from pvefleet.app.change import ChangeOptions
-from pvefleet.app.runs import resume_run
-from pvefleet.cluster.runs.report import RunReport, RunState
+from pvefleet.cli.change import ChangeOptions
+from pvefleet.cli.runs import resume_run
+from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.runbooks.filling import fill_runbook, templates_for
-from pvefleet.runbooks.lab_command import RehearsalLab
-from pvefleet.runbooks.library_command import in_language, named
-from pvefleet.runbooks.list_show_print_command import RunbookContext, load_runbook_context
-from pvefleet.runbooks.print_view import paper_markdown
-from pvefleet.runbooks.report import PaperReport
-from pvefleet.runbooks.run_command import start_run
-from pvefleet.runbooks.run_report import awaited_confirmation
-from pvefleet.runbooks.values import cluster_values
-from pvefleet.status.check_command import run_checks
+from pvefleet.features.runbooks.filling import fill_runbook, templates_for
+from pvefleet.features.runbooks.lab_command import RehearsalLab
+from pvefleet.features.runbooks.library_command import in_language, named
+from pvefleet.features.runbooks.list_show_print_command import RunbookContext, load_runbook_context
+from pvefleet.features.runbooks.print_view import paper_markdown
+from pvefleet.features.runbooks.report import PaperReport
+from pvefleet.features.runbooks.run_command import start_run
+from pvefleet.features.runbooks.run_report import awaited_confirmation
+from pvefleet.features.runbooks.values import cluster_values
+from pvefleet.features.status.check_command import run_checks
 from tests.support.paper_runbook import follow_printed_runbook
 
 _MAX_STEP_SECONDS = 150.0

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from lab.scenes import shell
-from pvefleet.cluster.runs.report import CLOSED
+from pvefleet.engine.reports.runs import CLOSED
 from tests.advice.follower import Reply
 from tests.campaign.cluster import Cluster, log, new_cluster
 from tests.support.fab_process import FabProcess

@@ -8,8 +8,8 @@ from invoke.exceptions import ParseError
 from invoke.parser import Parser
 
 from fabfile import ns
-from pvefleet.app.command_line import parser_for, rewrite_for_invoke
-from pvefleet.app.ssh_program import SshProgram
+from pvefleet.cli.command_line import parser_for, rewrite_for_invoke
+from pvefleet.cli.ssh_program import SshProgram
 
 
 def parse_command_line(argv: Sequence[str]) -> None:

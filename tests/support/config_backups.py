@@ -8,9 +8,9 @@ from pathlib import Path
 
 from lab.pve.pmxcfs.memdb import Change, Memdb
 from lab.pve.pmxcfs.store import Store
+from pvefleet.cli.fleet import Fleet
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
-from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.fleet import Fleet
+from pvefleet.transport.environment import Environment
 from tests.support.node_files import CA_PEM, SECRET, STORAGE_CFG
 from tests.support.scenarios.backup_command import DirectoryNode
 

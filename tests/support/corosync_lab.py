@@ -10,8 +10,8 @@ from typing import Any
 from lab.client import Lab
 from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
-from pvefleet.corosync.conf_edit import with_version
-from pvefleet.corosync.link_edit import link_numbers, without_link
+from pvefleet.features.corosync.conf_edit import with_version
+from pvefleet.features.corosync.link_edit import link_numbers, without_link
 from tests.support.waiting import wait_until
 
 RELOAD_TIMEOUT = 60.0

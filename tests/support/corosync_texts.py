@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 
 from parsers import corosync_conf
-from pvefleet.cluster.quorum.timers import configured_timers
+from pvefleet.model.quorum.timers import configured_timers
 
 read_conf = lru_cache(maxsize=256)(corosync_conf.read)
 """A cached parser, because the same texts are parsed many times."""

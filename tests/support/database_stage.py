@@ -20,8 +20,13 @@ from lab.pve.cfs import CommandError
 from lab.pve.pmxcfs.load_check import CannotLoad
 from lab.pve.pmxcfs.memdb import Change, Memdb
 from lab.pve.pmxcfs.store import Store
-from pvefleet.facts.database.check_program import DATABASE_FILE, HOST_COROSYNC_CONF, REPAIRS, node_report
-from pvefleet.recovery.database.swap_program import EXIT_UNCHANGED, UNDO, Swap, SwapOrder, Unchanged
+from pvefleet.features.recovery.database.swap_program import EXIT_UNCHANGED, UNDO, Swap, SwapOrder, Unchanged
+from pvefleet.features.recovery.sources.database_check_program import (
+    DATABASE_FILE,
+    HOST_COROSYNC_CONF,
+    REPAIRS,
+    node_report,
+)
 from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage

@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from pvefleet.core.finding import Finding
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
-from pvefleet.status.check import check_report
-from pvefleet.status.host_health_checks import DISK_CHECKS
+from pvefleet.features.status.check import check_report
+from pvefleet.features.status.host_health_checks import DISK_CHECKS
 from tests.support.in_memory.world import World
 
 TARGET = "iqn.2003-01.org.example:san"

@@ -14,13 +14,13 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
-from pvefleet.cluster_power.emergency.cluster_files import READ_CLUSTER_FILES
-from pvefleet.cluster_power.emergency.host_program import FAILED, Host
-from pvefleet.cluster_power.emergency.job import Job
-from pvefleet.cluster_power.emergency.job_state import BASE, JobState, Waiting
-from pvefleet.cluster_power.emergency.order import NO_JOB, RECEIVE, STATE_DIRECTORY, Order
-from pvefleet.cluster_power.emergency.receive_program import first_record, receive
-from pvefleet.cluster_power.emergency.record import RECORDS, NodeRecord, read_records
+from pvefleet.features.cluster_power.emergency.cluster_files import READ_CLUSTER_FILES
+from pvefleet.features.cluster_power.emergency.host_program import FAILED, Host
+from pvefleet.features.cluster_power.emergency.job import Job
+from pvefleet.features.cluster_power.emergency.job_state import BASE, JobState, Waiting
+from pvefleet.features.cluster_power.emergency.order import NO_JOB, RECEIVE, STATE_DIRECTORY, Order
+from pvefleet.features.cluster_power.emergency.receive_program import first_record, receive
+from pvefleet.features.cluster_power.emergency.record import RECORDS, NodeRecord, read_records
 
 RUN = "20260101-000000-0000"
 AUTHKEY_DIGEST = hashlib.sha256(b"key").hexdigest()

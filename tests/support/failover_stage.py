@@ -7,7 +7,7 @@ from typing import Any
 
 from pvefleet.core.evidence import Proof
 from pvefleet.core.evidence_level import Level
-from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.core.findings.catalogue import kind_by_code
 from tests.support.failover_world import make_failover_world
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

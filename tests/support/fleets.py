@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
+from pvefleet.cli.fleet import Fleet
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
-from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.membership.preflight_records import Participant
+from pvefleet.features.membership.preflight_records import Participant
+from pvefleet.transport.environment import Environment
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, WorldConnection
 from tests.support.network import Network

@@ -81,11 +81,13 @@ def _load() -> None:
 
     import fabfile  # noqa: F401
     import pvefleet
-    from pvefleet.app.registry import VIEWS
+    from pvefleet.cli.registry import VIEWS
     from tests.support.procedures import PROCEDURES
 
     modules = (module.name for module in pkgutil.walk_packages(pvefleet.__path__, "pvefleet."))
-    shared = [name for name in modules if name.startswith(("pvefleet.app.", "pvefleet.fleet.")) or "command" in name]
+    shared = [
+        name for name in modules if name.startswith(("pvefleet.cli.", "pvefleet.transport.")) or "command" in name
+    ]
     for reference in (*shared, *PROCEDURES.values(), *VIEWS.values()):
         import_module(reference.partition(":")[0])
     # Keep the garbage collector of each child from scanning the preloaded objects.

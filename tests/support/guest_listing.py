@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pvefleet.guests.listing import guest_list
-from pvefleet.guests.report import GuestListReport, ListedGuest
-from pvefleet.guests.selector import parse
+from pvefleet.features.guests.listing import guest_list
+from pvefleet.features.guests.report import GuestListReport, ListedGuest
+from pvefleet.features.guests.selector import parse
 from tests.support.in_memory.world import World
 
 

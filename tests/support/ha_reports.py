@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.core.finding import Finding
-from pvefleet.ha.report import HaNodeRow, HaReport
+from pvefleet.features.ha.report import HaNodeRow, HaReport
 from tests.support.in_memory.world import World
 
 

@@ -11,7 +11,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.firewall import CLUSTER_FILE, FIREWALL, HOST_FILE
 from pvefleet.facts.host.network import NETWORK
-from pvefleet.status.check import check_report
+from pvefleet.features.status.check import check_report
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World
 

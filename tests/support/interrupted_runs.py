@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from pvefleet.cluster.runs.report import RunReport
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import last_epoch
+from pvefleet.engine.reports.runs import RunReport
 from pvefleet.engine.run_context import RunContext
 from tests.support.in_memory.process import Process
 from tests.support.kill_points import ends_closed

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from pvefleet.cluster.runs.report import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.membership.connectivity import select_participants, supplement_from_facts
-from pvefleet.membership.join import JoinCluster
-from pvefleet.membership.preflight_records import Candidate
+from pvefleet.engine.reports.runs import RunReport
+from pvefleet.features.membership.connectivity import select_participants, supplement_from_facts
+from pvefleet.features.membership.join import JoinCluster
+from pvefleet.features.membership.preflight_records import Candidate
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.tasks import Task

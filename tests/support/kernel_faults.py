@@ -13,14 +13,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from pvefleet.core.finding import Finding
-from pvefleet.diagnosis.host_health import guests_at_risk
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.facts.host.kernel_log import KERNEL_LOG
 from pvefleet.facts.host.network import NETWORK
-from pvefleet.facts.host.pressure import PRESSURE
-from pvefleet.facts.pve.silent_tasks import SILENT_TASKS
-from pvefleet.status.check import check_report
+from pvefleet.features.diagnosis.host_health import guests_at_risk
+from pvefleet.features.diagnosis.sources.kernel_log import KERNEL_LOG
+from pvefleet.features.diagnosis.sources.pressure import PRESSURE
+from pvefleet.features.diagnosis.sources.silent_tasks import SILENT_TASKS
+from pvefleet.features.status.check import check_report
 from tests.support import local_sources
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, make_storage_world

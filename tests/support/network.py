@@ -9,8 +9,8 @@ from typing import Any, TypeVar
 
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Outcome
-from pvefleet.membership import connectivity
-from pvefleet.membership.preflight_records import Pairs, Participant
+from pvefleet.features.membership import connectivity
+from pvefleet.features.membership.preflight_records import Pairs, Participant
 
 T = TypeVar("T")
 NOW = 1_795_000_000.0

@@ -14,11 +14,11 @@ from typing import Any
 
 from lab.pve.cfs import CommandError
 from pvefleet.core.fingerprint import ClusterFingerprint
-from pvefleet.guests.backup import hold_program
-from pvefleet.recovery.backup.contents import INTERFACES, Backup, BackupFile, HostFiles
-from pvefleet.recovery.node_restore.node_program import DIRECTORY, Restore
-from pvefleet.recovery.node_restore.procedure import RestoreNode
-from pvefleet.recovery.node_restore.situation import Inputs
+from pvefleet.features.guests.backup import hold_program
+from pvefleet.features.recovery.backup.contents import INTERFACES, Backup, BackupFile, HostFiles
+from pvefleet.features.recovery.node_restore.node_program import DIRECTORY, Restore
+from pvefleet.features.recovery.node_restore.procedure import RestoreNode
+from pvefleet.features.recovery.node_restore.situation import Inputs
 from tests.support.in_memory.call import Call
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage

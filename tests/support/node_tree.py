@@ -10,9 +10,10 @@ from contextlib import closing
 from pathlib import Path
 from unittest.mock import patch
 
-from pvefleet.facts.changes import document, program
+from pvefleet.facts.changes import document
 from pvefleet.facts.changes.document import NodeChanges
-from pvefleet.facts.changes.section import parse_node_changes
+from pvefleet.features.changes.sources import program
+from pvefleet.features.changes.sources.section import parse_node_changes
 
 DAY = 86_400
 

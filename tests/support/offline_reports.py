@@ -5,11 +5,11 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from pvefleet.app.on_node import recorded_fleet
-from pvefleet.cluster.report import ClusterReport
-from pvefleet.fleet.environment import current_environment
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.status.check import check_report, checked_sections
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.on_node import recorded_fleet
+from pvefleet.core.report import ClusterReport
+from pvefleet.features.status.check import check_report, checked_sections
+from pvefleet.transport.environment import current_environment
 
 NOT_CHECKED = "OUT-W-0003"
 RECOVERIES = [(100, "ha", "pve03"), (101, "ha", "pve03"), (102, "failover", "pve02"), (103, "backup", "")]

@@ -13,13 +13,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from pvefleet.app.on_node import replay_fleet
+from pvefleet.cli.on_node import replay_fleet
 from pvefleet.core.inventory import BmcEntry
-from pvefleet.diagnosis.reboot_cause import sources
-from pvefleet.diagnosis.reboot_cause.command import node_why
-from pvefleet.diagnosis.reboot_cause.report import RebootCauseReport, Verdict
-from pvefleet.facts.host.kernel_messages import KEYWORDS
-from pvefleet.fleet.environment import Environment
+from pvefleet.features.diagnosis.reboot_cause import sources
+from pvefleet.features.diagnosis.reboot_cause.command import node_why
+from pvefleet.features.diagnosis.reboot_cause.report import RebootCauseReport, Verdict
+from pvefleet.features.diagnosis.sources.kernel_messages import KEYWORDS
+from pvefleet.transport.environment import Environment
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World

@@ -1,8 +1,8 @@
 """The advice that a procedure gives after a successful run, without running it."""
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.core.advice import Fix, hint_text
 from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.reports.runs import RunState
 
 
 def advice_after_success(procedure, premise, observe=None) -> Fix:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from pvefleet.cluster.guest_identity import identity_from_options
-from pvefleet.guests import owed_program
-from pvefleet.guests.backup import hold_program
+from pvefleet.features.guests import owed_program
+from pvefleet.features.guests.backup import hold_program
+from pvefleet.model.guests.identity import identity_from_options
 from tests.support.drain_stage import SHARED_DISK_CONF, make_empty_world, with_storages
 from tests.support.in_memory.call import Call
 from tests.support.in_memory.node import NOW

@@ -18,30 +18,30 @@ from unittest.mock import patch
 from invoke.config import Config
 
 from fabfile import ns
-from pvefleet.app.change import ChangeOptions
-from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.context import FleetContext
-from pvefleet.app.fleet_builder import Selection, fleet_for_task
-from pvefleet.app.on_node import empty_fleet
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import dispatch_change
-from pvefleet.app.task_definition import NODE_ARGUMENT, validate_arguments
-from pvefleet.cluster.quorum.expected_votes import offline_nodes
-from pvefleet.cluster.runs.report import PlanReport
+from pvefleet.cli.change import ChangeOptions
+from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.cli.context import FleetContext
+from pvefleet.cli.evidence.liveness_monitor import LivenessMonitor
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.fleet_builder import Selection, fleet_for_task
+from pvefleet.cli.on_node import empty_fleet
+from pvefleet.cli.scope import Targets
+from pvefleet.cli.task import dispatch_change
+from pvefleet.cli.task_definition import NODE_ARGUMENT, validate_arguments
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.evidence import Proof
 from pvefleet.core.finding import Finding
 from pvefleet.core.inventory import ClusterEntry, Inventory, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.core.program import PROGRAM
-from pvefleet.corosync.links_command import _PROBE as ADDRESS_PROBE
 from pvefleet.engine.guard import SET_ENVIRONMENT, list_runs_script
-from pvefleet.evidence.liveness_monitor import LivenessMonitor
+from pvefleet.engine.reports.runs import PlanReport
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.qnetd import QnetdFacts, QnetdServer, QnetdSide
 from pvefleet.facts.runs.held_run import RUNS
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.runbooks.report import RunbookReport
+from pvefleet.features.corosync.links_command import _PROBE as ADDRESS_PROBE
+from pvefleet.features.runbooks.report import RunbookReport
+from pvefleet.model.quorum.expected_votes import offline_nodes
 from tests.support.entry_conditions import evaluate_condition
 from tests.support.failover_stage import make_proof
 from tests.support.fleets import NetworkedNode, WorldEnvironment, fleet_of
@@ -287,8 +287,8 @@ def in_memory_fleet(world: World) -> Iterator[Fleet]:
     # A module that a task loads here would keep a replacement that it imports by name, so patch no such name.
     with (
         TemporaryDirectory() as directory,
-        patch("pvefleet.fleet.ssh.connect.ssh_nodes", connect),
-        patch("pvefleet.app.polling._proofs", proofs),
+        patch("pvefleet.transport.ssh.connect.ssh_nodes", connect),
+        patch("pvefleet.cli.polling._proofs", proofs),
         patch("pvefleet.facts.quorum.qnetd.probe_qnetd", probe_qnetd),
         patch.object(LivenessMonitor, "begin"),
         patch.object(LivenessMonitor, "seconds_until_ready", return_value=0.0),

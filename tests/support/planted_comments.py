@@ -6,7 +6,7 @@ import hashlib
 import re
 from collections.abc import Iterator
 
-from pvefleet.node_runtime.allow_list.lines import placeholder
+from pvefleet.core.node_runtime.allow_list.lines import placeholder
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 

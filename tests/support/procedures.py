@@ -3,6 +3,8 @@
 from fabfile import ns
 
 PROCEDURES = {
-    name: f"pvefleet.{reference}" for task in ns.task_names for name, reference in ns[task].traits.procedures.items()
+    name: f"pvefleet.features.{reference}"
+    for task in ns.task_names
+    for name, reference in ns[task].traits.procedures.items()
 }
 """Each class as ``module:Class``, by its name in journals."""

@@ -8,10 +8,10 @@ from typing import Any
 
 from parsers import ha_groups_cfg, ha_resources_cfg, ha_rules_cfg
 from parsers.manager_status import ManagerStatus, ServiceStatus
-from pvefleet.cluster.ha_model import HaModel
-from pvefleet.cluster.ha_placement.node_selection import Capacity, NodeLoads, placement_constraints
 from pvefleet.facts.observation import Seen
-from pvefleet.ha.forecast import PredictedOutcome, simulate_crm
+from pvefleet.features.ha.forecast import PredictedOutcome, simulate_crm
+from pvefleet.model.ha.node_selection import Capacity, NodeLoads, placement_constraints
+from pvefleet.model.ha.state import HaModel
 
 Case = dict[str, Any]
 """The description of a cluster.

@@ -17,9 +17,9 @@ from typing import Any
 
 import pytest
 
-from pvefleet.evidence.watch import BackgroundQuery
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.local import LocalNode
+from pvefleet.cli.evidence.watch import BackgroundQuery
+from pvefleet.cli.fleet import Fleet
+from pvefleet.transport.local import LocalNode
 from tests.support import waiting
 from tests.support.waiting import HANG_TIMEOUT_SECONDS, UNTIMED_PROGRAMS
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-from pvefleet.guests.backup.hold_program import RECORD
+from pvefleet.features.guests.backup.hold_program import RECORD
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.backups import HOUR, BackupStorage
 from tests.support.in_memory.state.replication import DAY

@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.runs.report import PlanReport, RunReport
+from pvefleet.cli.views import json_output, present
 from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import PvefleetError
-from pvefleet.views import json_output, present
+from pvefleet.engine.reports.runs import PlanReport, RunReport
 
 _TODAY = time.strftime("%Y-?%m-?%d", time.gmtime())
 _VARYING = re.compile(

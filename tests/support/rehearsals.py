@@ -13,20 +13,20 @@ import fabfile
 from lab.client import Lab
 from lab.launch import free_block
 from lab.spec import LabSpec
-from pvefleet.app.child_commands import ChildCommands
+from pvefleet.cli.child_commands import ChildCommands
 from pvefleet.core.errors import SourceUnread
-from pvefleet.fleet.environment import Environment
-from pvefleet.runbooks.lab_command import RehearsalLab, open_lab
-from pvefleet.runbooks.list_show_print_command import list_runbooks, load_runbook_context, printable_runbook
-from pvefleet.runbooks.print_view import paper_markdown as printed
-from pvefleet.runbooks.rehearse_command import (
+from pvefleet.features.runbooks.lab_command import RehearsalLab, open_lab
+from pvefleet.features.runbooks.list_show_print_command import list_runbooks, load_runbook_context, printable_runbook
+from pvefleet.features.runbooks.print_view import paper_markdown as printed
+from pvefleet.features.runbooks.rehearse_command import (
     InjectedFault,
     inject_fault,
     new_fault_filter,
     rehearse_on,
     remaining_faults,
 )
-from pvefleet.runbooks.report import PaperReport
+from pvefleet.features.runbooks.report import PaperReport
+from pvefleet.transport.environment import Environment
 from tests.support.disk_markers import Markers, assert_markers, write_markers
 from tests.support.labs import stop_shared_labs
 from tests.support.paper_runbook import follow_printed_runbook

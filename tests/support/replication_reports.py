@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.replication.report import JobRow, ReplicationReport
-from pvefleet.replication.status import replication_report
+from pvefleet.features.replication.report import JobRow, ReplicationReport
+from pvefleet.features.replication.status import replication_report
 from tests.support.in_memory.world import World
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from pvefleet.app.registry import view_of
-from pvefleet.views.output import Output
-from pvefleet.views.present import present as printed
+from pvefleet.cli.registry import view_of
+from pvefleet.cli.views.output import Output
+from pvefleet.cli.views.present import present as printed
 
 
 def without_next_line(text: str) -> str:

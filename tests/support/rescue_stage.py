@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from pvefleet.cluster.guest_identity import identity_from_options
-from pvefleet.guests import owed_program
+from pvefleet.features.guests import owed_program
+from pvefleet.model.guests.identity import identity_from_options
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

@@ -6,10 +6,10 @@ import json
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.planning import Planned
+from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.facts.section import Section
 from tests.support.failover_stage import make_proof
 from tests.support.in_memory.world import World

@@ -8,10 +8,10 @@ from typing import Any
 
 from pvefleet.facts.backup.archive_configs import parse_archive_config
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
-from pvefleet.recovery.guest_restore import choice
-from pvefleet.recovery.guest_restore.options import RestoreOptions
-from pvefleet.recovery.guest_restore.procedure import RestoreGuests
-from pvefleet.recovery.guest_restore.selection import selected_vmids, source_findings
+from pvefleet.features.recovery.guest_restore import choice
+from pvefleet.features.recovery.guest_restore.options import RestoreOptions
+from pvefleet.features.recovery.guest_restore.procedure import RestoreGuests
+from pvefleet.features.recovery.guest_restore.selection import selected_vmids, source_findings
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage

@@ -13,16 +13,16 @@ from pathlib import Path
 
 from invoke.config import Config
 
-from pvefleet.app.context import FleetContext
-from pvefleet.app.hangup import hangup_as_interrupt
-from pvefleet.app.on_node import empty_fleet
-from pvefleet.app.task import run_and_print
-from pvefleet.cluster.runs.report import RunEvent, RunReport
+from pvefleet.cli.context import FleetContext
+from pvefleet.cli.hangup import hangup_as_interrupt
+from pvefleet.cli.on_node import empty_fleet
+from pvefleet.cli.task import run_and_print
+from pvefleet.cli.views.pipes import quiet_on_a_closed_pipe
+from pvefleet.cli.views.progress import progress
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import run_state
-from pvefleet.fleet.environment import current_environment
-from pvefleet.views.pipes import quiet_on_a_closed_pipe
-from pvefleet.views.progress import progress
+from pvefleet.engine.reports.runs import RunEvent, RunReport
+from pvefleet.transport.environment import current_environment
 from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.snapshots_rollback_guest import (
     RUN,

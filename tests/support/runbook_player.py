@@ -16,13 +16,13 @@ from unittest.mock import patch
 
 from fabfile import ns
 from lab.pve.cfs import CommandError
-from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.ssh_program import SshProgram
+from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.ssh_program import SshProgram
 from pvefleet.engine.journal import RUNBOOK, Entry, read_entries, read_header
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.logbook import Logbook
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.runbooks.run_report import run_report
+from pvefleet.features.runbooks.run_report import run_report
 from tests.advice.memory_backend import MemoryBackend
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.call import Call, Hook, UnknownCommand, Violation

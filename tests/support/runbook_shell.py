@@ -7,8 +7,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from pvefleet.runbooks.filled import FilledStep
-from pvefleet.runbooks.list_show_print_command import show_runbook
+from pvefleet.features.runbooks.filled import FilledStep
+from pvefleet.features.runbooks.list_show_print_command import show_runbook
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
 

@@ -7,13 +7,13 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from pvefleet.runbooks import grammar
-from pvefleet.runbooks.filled import FilledRunbook
-from pvefleet.runbooks.filling import fill_runbook, templates_for
-from pvefleet.runbooks.library_command import RunbookFile
-from pvefleet.runbooks.parameters import resolve_parameters
-from pvefleet.runbooks.runbook import Runbook
-from pvefleet.runbooks.values import cluster_values
+from pvefleet.features.runbooks import grammar
+from pvefleet.features.runbooks.filled import FilledRunbook
+from pvefleet.features.runbooks.filling import fill_runbook, templates_for
+from pvefleet.features.runbooks.library_command import RunbookFile
+from pvefleet.features.runbooks.parameters import resolve_parameters
+from pvefleet.features.runbooks.runbook import Runbook
+from pvefleet.features.runbooks.values import cluster_values
 from tests.support.failover_world import failover_facts, make_failover_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World

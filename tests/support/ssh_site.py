@@ -10,9 +10,9 @@ import pytest
 
 from pvefleet.core.inventory import ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry, Policy, SshDestination
 from pvefleet.core.node import close_all
-from pvefleet.fleet.ssh.connect import ssh_nodes
-from pvefleet.fleet.ssh.node import SshNode
-from pvefleet.fleet.ssh.system_node import SystemSshNode
+from pvefleet.transport.ssh.connect import ssh_nodes
+from pvefleet.transport.ssh.node import SshNode
+from pvefleet.transport.ssh.system_node import SystemSshNode
 from tests.support.ssh_server import Behaviour, SshServer
 
 HOST_KEYS = {name: paramiko.ECDSAKey.generate() for name in ("pve01", "pve02", "pve03", "bastion", "stranger")}

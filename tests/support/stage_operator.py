@@ -19,20 +19,20 @@ from invoke import Config
 
 from fabfile import ns
 from lab.pve.cfs import CommandError
-from pvefleet.app import change, consent, run_retry, runs
-from pvefleet.app.change import ChangeOptions
-from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.context import FleetContext
-from pvefleet.app.task import dispatch_change
-from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.runs.report import CLOSED, PASSED, PlanReport, RunNoteReport, RunReport
+from pvefleet.cli import change, consent, run_retry, runs
+from pvefleet.cli.change import ChangeOptions
+from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.cli.context import FleetContext
+from pvefleet.cli.task import dispatch_change
+from pvefleet.cli.views.headline import headline
 from pvefleet.core.advice import Fix, fix_text, run_next
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.report import ClusterReport
+from pvefleet.engine.reports.runs import CLOSED, PASSED, PlanReport, RunNoteReport, RunReport
 from pvefleet.engine.run_context import RunContext
-from pvefleet.failover import command as failover_command
-from pvefleet.maintenance import command as drain_command
-from pvefleet.views.headline import headline
+from pvefleet.features.failover import command as failover_command
+from pvefleet.features.maintenance import command as drain_command
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from pvefleet.cli.fleet import Fleet
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
-from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.fleet import Fleet
+from pvefleet.transport.environment import Environment
 from tests.support.in_memory.process import StageNode
 from tests.support.in_memory.stage import Stage
 

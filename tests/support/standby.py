@@ -9,20 +9,20 @@ from dataclasses import replace
 from typing import Any
 
 from fabfile import ns
-from pvefleet.app.consent import parse_accepts
-from pvefleet.app.fleet_builder import Selection, fleet_for_task
-from pvefleet.app.other_clusters import OtherClusters
-from pvefleet.cluster.runs.report import RunReport
+from pvefleet.cli.consent import parse_accepts
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.fleet_builder import Selection, fleet_for_task
+from pvefleet.cli.other_clusters import OtherClusters
 from pvefleet.core.bmc import Power, PowerReading
 from pvefleet.core.evidence import WORKSTATION, OperatorStatement, ProbeMethod, ProbeResult, ProbeSign
 from pvefleet.core.inventory import Standby
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning, runs
-from pvefleet.evidence.probe_types import Observations, ProbeRound
+from pvefleet.engine.reports.runs import RunReport
 from pvefleet.facts.backup.takeovers import Takeover
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import OtherCluster, Reads
-from pvefleet.fleet.fleet import Fleet
+from pvefleet.model.evidence.probe_types import Observations, ProbeRound
 from tests.support import pasting
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Process

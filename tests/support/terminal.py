@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from unittest.mock import patch
 
-from pvefleet.views.outlet import outlet
+from pvefleet.cli.views.outlet import outlet
 
 HIDE_CURSOR = "\x1b[?25l"
 _CONTROL = re.compile(r"(\r|\n|\x1b\[[0-9;?]*[a-zA-Z])")

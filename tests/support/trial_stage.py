@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from pvefleet.recovery.guest_restore.trial import RunRestoreTests
-from pvefleet.recovery.guest_restore.trial_decide import TrialRequest
+from pvefleet.features.recovery.guest_restore.trial import RunRestoreTests
+from pvefleet.features.recovery.guest_restore.trial_decide import TrialRequest
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.stage import Stage

@@ -187,7 +187,9 @@ def test_agent_removes_the_ssh_key_of_a_former_member_and_keeps_the_operator_key
 
 def test_timer_starts_no_recording_while_the_installation_makes_the_first_one(operator: Operator, lab: Lab) -> None:
     """The installation ends before its recording, which leaves the node in the state of a slow installation."""
-    without_recording = "import os, pvefleet.agent.install_command as c; c.record_black_boxes = lambda _: os._exit(0)"
+    without_recording = (
+        "import os, pvefleet.features.agent.install_command as c; c.record_black_boxes = lambda _: os._exit(0)"
+    )
     argv = [sys.executable, "-c", f"{without_recording}; from fabric.main import program; program.run()"]
     environment = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts)}
     subprocess.run([*argv, "node.install", "pve02", "--yes"], cwd=ROOT, env=environment, check=True, timeout=120)

@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 BOOT_TIMEOUT = 75
 FAB_WITH_SHORT_BOOT_TIMEOUT = f"""
 from fabric.main import program
-from pvefleet.maintenance import reboot_nodes
+from pvefleet.features.maintenance import reboot_nodes
 reboot_nodes._BOOT_TIMEOUT = {BOOT_TIMEOUT}
 program.run()
 """

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from lab.client import Lab
-from pvefleet.cluster_power.emergency.order import STATE_DIRECTORY
+from pvefleet.features.cluster_power.emergency.order import STATE_DIRECTORY
 from tests.support.corosync_lab import sh
 from tests.support.labs import mark_lab_for_replacement
 from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster, on_both_inits

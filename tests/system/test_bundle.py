@@ -11,8 +11,8 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from pvefleet.agent import single_file
-from pvefleet.recovery.backup.encryption import DECRYPT
+from pvefleet.features.agent import single_file
+from pvefleet.features.recovery.backup.encryption import DECRYPT
 from tests.support.console import run_on_console
 from tests.support.corosync_lab import sh
 from tests.support.labs import mark_lab_for_replacement, shared_lab

@@ -17,12 +17,12 @@ from lab.client import Lab
 from lab.launch import free_block
 from lab.scenes import shell
 from lab.spec import CEPH_POOL, LabSpec
-from pvefleet.app.child_commands import ChildCommands
-from pvefleet.fleet.environment import Environment
-from pvefleet.runbooks.conditions import Conditions
-from pvefleet.runbooks.lab_command import open_lab
-from pvefleet.runbooks.print_view import _checks
-from pvefleet.runbooks.values import NodeValue
+from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.features.runbooks.conditions import Conditions
+from pvefleet.features.runbooks.lab_command import open_lab
+from pvefleet.features.runbooks.print_view import _checks
+from pvefleet.features.runbooks.values import NodeValue
+from pvefleet.transport.environment import Environment
 from tests.support import labs
 from tests.support.ceph_runbooks import (
     Page,

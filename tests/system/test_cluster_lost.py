@@ -15,8 +15,8 @@ import pytest
 
 from lab.scenes import shell
 from pvefleet.engine.journal import Entry, read_entries, read_header
-from pvefleet.runbooks.rehearse_command import new_fault_filter, remaining_faults
-from pvefleet.runbooks.run_report import journaled_runbook
+from pvefleet.features.runbooks.rehearse_command import new_fault_filter, remaining_faults
+from pvefleet.features.runbooks.run_report import journaled_runbook
 from tests.support import lost_cluster
 from tests.support.rehearsals import RECOVERY_METHODS, Rehearsal, rehearsal
 from tests.support.waiting import poll_until, wait_for_script

@@ -9,12 +9,12 @@ import pytest
 
 from lab.client import Lab
 from parsers import corosync_cfgtool_n, corosync_cmapctl, corosync_conf
-from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts, running_timers
-from pvefleet.cluster.quorum.totem import Applies, ConfEdit
-from pvefleet.corosync.conf_edit import with_version
-from pvefleet.corosync.link_edit import add_link, change_link, remove_link
-from pvefleet.corosync.totem_keys import TOTEM_KEYS, parse_settings
-from pvefleet.corosync.totem_plan import plan_totem
+from pvefleet.features.corosync.conf_edit import with_version
+from pvefleet.features.corosync.link_edit import add_link, change_link, remove_link
+from pvefleet.features.corosync.totem_keys import TOTEM_KEYS, parse_settings
+from pvefleet.features.corosync.totem_plan import plan_totem
+from pvefleet.model.quorum.timers import configured_timers, derive_timeouts, running_timers
+from pvefleet.model.quorum.totem import Applies, ConfEdit
 from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
 

@@ -9,13 +9,13 @@ import pytest
 
 from lab.client import Lab
 from parsers import corosync_conf
-from pvefleet.cluster.quorum.timers import configured_timers, derive_timeouts
-from pvefleet.cluster.quorum.totem import ConfEdit
-from pvefleet.corosync import rollback_timer
-from pvefleet.corosync.conf_edit import build_edits
-from pvefleet.corosync.link_edit import with_link, without_link
-from pvefleet.corosync.write_conf import ConfChangePremise, conf_change_steps, digest
 from pvefleet.engine.steps import Step
+from pvefleet.features.corosync import rollback_timer
+from pvefleet.features.corosync.conf_edit import build_edits
+from pvefleet.features.corosync.link_edit import with_link, without_link
+from pvefleet.features.corosync.write_conf import ConfChangePremise, conf_change_steps, digest
+from pvefleet.model.quorum.timers import configured_timers, derive_timeouts
+from pvefleet.model.quorum.totem import ConfEdit
 from tests.support.corosync_lab import (
     all_nodes_quorate,
     command_output,

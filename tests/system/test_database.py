@@ -11,7 +11,7 @@ import pytest
 from lab import database_faults
 from lab.client import Lab
 from lab.scenes import power_off, shell
-from pvefleet.agent import single_file
+from pvefleet.features.agent import single_file
 from tests.support.labs import mark_lab_for_replacement
 from tests.system.conftest import CHANGE_SECONDS, Operator, wait_until_healthy
 

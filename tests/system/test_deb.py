@@ -14,9 +14,9 @@ import pytest
 
 from fabfile import ns
 from lab.client import Lab
-from pvefleet.agent import single_file
-from pvefleet.agent.installation import PROGRAM as AGENT
 from pvefleet.facts.agent.black_box import FOLDER, UNIT
+from pvefleet.features.agent import single_file
+from pvefleet.features.agent.installation import PROGRAM as AGENT
 from tests.support.console import run_on_console
 from tests.support.corosync_lab import sh
 from tests.support.labs import mark_lab_for_replacement

@@ -8,9 +8,9 @@ import pytest
 
 from lab.node import SHARED_DIRECTORY
 from lab.scenes import power_off, shell
-from pvefleet.runbooks.list_show_print_command import printable_runbook
-from pvefleet.runbooks.print_view import paper_markdown
-from pvefleet.runbooks.rehearse_command import InjectedFault, rehearse_on
+from pvefleet.features.runbooks.list_show_print_command import printable_runbook
+from pvefleet.features.runbooks.print_view import paper_markdown
+from pvefleet.features.runbooks.rehearse_command import InjectedFault, rehearse_on
 from tests.support.paper_runbook import follow_printed_runbook
 from tests.support.rehearsals import RECOVERY_METHODS, Rehearsal, rehearsal
 from tests.support.variants import SHARED, Guest, Variant

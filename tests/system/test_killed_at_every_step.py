@@ -41,7 +41,7 @@ def is_covered_elsewhere(point: LabKillPoint) -> bool:
     """Check whether the point is in the staging or arming of a link change's first edit.
 
     corosync has not yet loaded anything at that point, and set-totem runs the same scripts on the lab.
-    tests/corosync/test_change_links.py kills each link change at every point in memory.
+    tests/features/corosync/test_change_links.py kills each link change at every point in memory.
     """
     return point.name in ("add-link", "remove-link", "change-link") and point.at < 2
 

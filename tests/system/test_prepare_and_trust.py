@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from pvefleet.access.prepare.local_key import DROP_IN, KEYS, REVERT_UNIT
+from pvefleet.features.access.prepare.local_key import DROP_IN, KEYS, REVERT_UNIT
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]

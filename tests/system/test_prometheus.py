@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.status.check import check_report, checked_sections
-from pvefleet.status.metrics import metrics_text
-from pvefleet.status.metrics_command import alert_rules
+from pvefleet.features.status.check import check_report, checked_sections
+from pvefleet.features.status.metrics import metrics_text
+from pvefleet.features.status.metrics_command import alert_rules
 from tests.support.in_memory.world import make_storage_world
 from tests.system.conftest import Operator
 

@@ -10,7 +10,7 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from lab.scenes import power_off, shell
-from pvefleet.findings.quorum import STARTALL_WORKER
+from pvefleet.core.findings.quorum import STARTALL_WORKER
 from tests.support.waiting import wait_for_script
 from tests.system.conftest import CHANGE_SECONDS, Operator
 

@@ -9,10 +9,10 @@ import pytest
 
 from lab.client import Lab
 from lab.scenes import power_off, shell
-from pvefleet.findings.quorum import STARTALL_WORKER
-from pvefleet.runbooks.conditions import CONDITION_NAMES, Conditions
-from pvefleet.runbooks.print_view import _checks
-from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue, VolumeValue
+from pvefleet.core.findings.quorum import STARTALL_WORKER
+from pvefleet.features.runbooks.conditions import CONDITION_NAMES, Conditions
+from pvefleet.features.runbooks.print_view import _checks
+from pvefleet.features.runbooks.values import GuestValue, JobValue, NodeValue, VolumeValue
 from tests.support.paper_runbook import printed_check_passes
 from tests.support.waiting import wait_for_script
 

@@ -15,11 +15,11 @@ from lab.client import Lab
 from lab.launch import free_block
 from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachable, UnreachableReason
 from pvefleet.core.node import Node
-from pvefleet.fleet.fanout import fan_out
-from pvefleet.fleet.inventory import load_inventory
-from pvefleet.fleet.ssh import hostkeys, known_hosts
-from pvefleet.fleet.ssh.connect import ssh_nodes
-from pvefleet.fleet.ssh.node import SshNode
+from pvefleet.transport.fanout import fan_out
+from pvefleet.transport.inventory import load_inventory
+from pvefleet.transport.ssh import hostkeys, known_hosts
+from pvefleet.transport.ssh.connect import ssh_nodes
+from pvefleet.transport.ssh.node import SshNode
 from tests.support.labs import shared_lab
 
 pytestmark = pytest.mark.lab

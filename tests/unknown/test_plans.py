@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.runs.report import GuestMove
 from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.observation import observations_at
 from tests.commands.record import Change

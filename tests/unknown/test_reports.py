@@ -13,15 +13,15 @@ from typing import Any
 import pytest
 
 from fabfile import ns
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.views.json_output import document
 from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.section import all_sections
-from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.runbooks import grammar
-from pvefleet.runbooks import list_show_print_command as runbook_command
-from pvefleet.runbooks.runbook import ParameterKind
-from pvefleet.views.json_output import document
+from pvefleet.features.runbooks import grammar
+from pvefleet.features.runbooks import list_show_print_command as runbook_command
+from pvefleet.features.runbooks.runbook import ParameterKind
+from pvefleet.transport.environment import Environment
 from tests.support.drain_stage import make_ceph_world
 from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.in_memory.node import NOW

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.run_review import plan_of_review
-from pvefleet.cluster.runs.report import PlanReport, RunState
+from pvefleet.cli.run_review import plan_of_review
 from pvefleet.core.errors import Refused
 from pvefleet.engine import journal_copies, runs
-from pvefleet.snapshots.rollback import RollbackGuest
+from pvefleet.engine.reports.runs import PlanReport, RunState
+from pvefleet.features.snapshots.rollback import RollbackGuest
 from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.late_resume import DAY, add_disk, rollback_killed_before_it_began, take_snapshot
 from tests.support.timeouts import Timeouts

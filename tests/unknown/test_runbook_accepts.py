@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from fabfile import ns
-from pvefleet.app.change import ChangeOptions
-from pvefleet.app.child_commands import ChildCommands
-from pvefleet.runbooks.execution_io_command import ClusterIO
-from pvefleet.runbooks.filled import FilledStep
+from pvefleet.cli.change import ChangeOptions
+from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.features.runbooks.execution_io_command import ClusterIO
+from pvefleet.features.runbooks.filled import FilledStep
 
 
 def test_runbook_passes_accepted_timeouts_only_to_commands_that_support_accept(monkeypatch: pytest.MonkeyPatch) -> None:

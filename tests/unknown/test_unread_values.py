@@ -10,10 +10,11 @@ from typing import ClassVar
 
 import pytest
 
-from pvefleet.cluster.verdict import MET, Verdict, first_unmet
 from pvefleet.core.advice import NextStep, remark
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
+from pvefleet.core.findings.output import SAFETY_SOURCE_UNREAD, SOURCE_UNREAD
+from pvefleet.core.findings.storage import STORAGE_NOT_ONLINE
 from pvefleet.engine import planning, runs
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
@@ -26,12 +27,11 @@ from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION, STORAGES_SOURCE
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
-from pvefleet.findings.output import SAFETY_SOURCE_UNREAD, SOURCE_UNREAD
-from pvefleet.findings.storage import STORAGE_NOT_ONLINE
-from pvefleet.guests.steps.guest_marks import is_free_to_change
-from pvefleet.guests.steps.provider_gate import with_provider_gate
-from pvefleet.maintenance.node_steps import no_stale_import_on_targets
-from pvefleet.status.health_check import HealthCheck
+from pvefleet.features.guests.steps.guest_marks import is_free_to_change
+from pvefleet.features.guests.steps.provider_gate import with_provider_gate
+from pvefleet.features.maintenance.node_steps import no_stale_import_on_targets
+from pvefleet.features.status.health_check import HealthCheck
+from pvefleet.model.verdict import MET, Verdict, first_unmet
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 

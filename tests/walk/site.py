@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from unittest.mock import patch
 
 from lab.pve.cfs import CommandError
-from pvefleet.fleet.fleet import Fleet
+from pvefleet.cli.fleet import Fleet
 from tests.advice import memory_backend
 from tests.advice.clusters import prepare_world
 from tests.advice.follower import DeadEnd, Loop, TooManyCommands

@@ -14,9 +14,9 @@ from enum import StrEnum
 from parsers import guest_conf
 from parsers.errors import ParseError
 from parsers.guest_conf import GuestConf
+from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.sources import Answers, Source, scaled_timeout
-from pvefleet.node_runtime.programs import python_program
 
 
 class DiskContent(StrEnum):
@@ -149,7 +149,7 @@ def archive_configs_source(volids: Sequence[str]) -> Source:
     """Return the source that reads the configurations in the backups *volids*."""
     seconds = _ARCHIVE_SECONDS + 10 + len(volids) // 2
     command = shlex.join(("perl", "-e", _EXTRACT, "--", str(_WORKERS)))
-    program = python_program("pvefleet.node_runtime.allow_list.guest_program", "print_backup_configs()")
+    program = python_program("pvefleet.core.node_runtime.allow_list.guest_program", "print_backup_configs()")
     # After a timeout, the configurations that were read until then are still valid.
     shell = f"""\
 text=$(timeout -k 1 {scaled_timeout(seconds)} {command} {scaled_timeout(_ARCHIVE_SECONDS)} {shlex.join(volids)})

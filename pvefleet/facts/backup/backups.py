@@ -1,7 +1,7 @@
 """The guest backups on the storages that a node may use.
 
 A listing makes Proxmox Backup Server read the manifest of every snapshot, and may spin up a disk. Each section runs
-one script with its own scope. :func:`pvefleet.guests.backup.restore_points.restore_points` merges the listings.
+one script with its own scope. :func:`.guests.backup.restore_points.restore_points` merges the listings.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from functools import partial
 from typing import Any, Literal
 
 from parsers.errors import ParseError
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.facts.guests.configs import EXIT_IF_MISSING, ONLINE_MEMBERS
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers, Section
 from pvefleet.facts.sources import Source
-from pvefleet.node_runtime.scripts import shell_script
 
 SERVER_LIST_SECONDS = 130
 """Proxmox VE waits 120 s for the listing of a backup server. An unreachable server fails within 10 s."""

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers.errors import ParseError
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.guests.held import RECORD
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, from_json
-from pvefleet.node_runtime.scripts import shell_script
 
 DIRECTORY = "/var/lib/pvefleet/restore"
 ORIGIN = "pvefleet-restored-from"
@@ -39,7 +39,7 @@ class Rebuild:
 
 @dataclass(frozen=True, slots=True)
 class RestoreState:
-    """What :mod:`pvefleet.recovery.node_restore.node_program` has recorded on a node, and what it would find there.
+    """What :mod:`.recovery.node_restore.node_program` has recorded on a node, and what it would find there.
 
     Attributes:
         hostname: the kernel's hostname.

@@ -1,4 +1,4 @@
-"""What a node is configured with, and what it was configured with before: files, packages, units, mounts and more.
+"""The document in which a node reports its files, packages, units and mounts, and their earlier values.
 
-Except for ``section.py``, these modules run on the node, so they use only the standard library.
+These modules also run on the node, so they use only the standard library.
 """

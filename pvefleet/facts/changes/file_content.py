@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 
+from pvefleet.core.node_runtime.allow_list import host_formats
+from pvefleet.core.node_runtime.allow_list.files import GUEST_PATH, line_checker
+from pvefleet.core.node_runtime.allow_list.lines import check_line
 from pvefleet.facts.changes.items import ItemKind, Key, Value, checksum_of
-from pvefleet.node_runtime.allow_list import host_formats
-from pvefleet.node_runtime.allow_list.files import GUEST_PATH, line_checker
-from pvefleet.node_runtime.allow_list.lines import check_line
 
 MAX_SHOWN_BYTES = 32_000
 COMMAND_LINE = Key(ItemKind.KERNEL, "command line")

@@ -29,11 +29,11 @@ from parsers.guest_conf import GuestConf
 from parsers.ha_resources_cfg import HaResource
 from parsers.task_index import Task
 from parsers.user_cfg import Pool
+from pvefleet.core.node_runtime.allow_list.guest_program import rewritten_archive
+from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source
-from pvefleet.node_runtime.allow_list.guest_program import rewritten_archive
-from pvefleet.node_runtime.programs import python_program
 
 
 @dataclass(frozen=True, slots=True)

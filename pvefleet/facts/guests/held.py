@@ -12,7 +12,7 @@ from pvefleet.facts.sources import Source, from_json, if_listed, read_once
 
 _FILE_NAME = "pvefleet-held-guests.json"
 RECORD = f"/etc/pve/{_FILE_NAME}"
-"""Written by :mod:`pvefleet.guests.backup.hold_program`. It exists only while a guest is held."""
+"""Written by :mod:`pvefleet.features.guests.backup.hold_program`. It exists only while a guest is held."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class HeldGuest:
         site: the other cluster in which the guest also exists. The hold lasts until that cluster cannot run the guest.
         data_time, from_backup: with *site*, when the guest was shut down or, if it has not run since its restore, when
             that backup was taken. The time is 0 until the shutdown has been confirmed.
-        identity: as :func:`pvefleet.cluster.guest_identity.identity_of` returns it. Empty if the guest had no
+        identity: as :func:`pvefleet.model.guests.identity.identity_of` returns it. Empty if the guest had no
             configuration, and in the records of releases up to 0.5.0.
         missing_options: what its configuration lacked when it was restored from a download without secrets.
     """
@@ -98,4 +98,4 @@ def _parse(answers: PollAnswers) -> Seen[Mapping[int, HeldGuest]]:
 HELD_GUESTS = ParsedSection(
     _NAME, (Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True),), _parse, notes_only=True
 )
-"""The recorded holds of the whole cluster, by VMID. :mod:`pvefleet.guests.owed` decides which have ended."""
+"""The recorded holds of the whole cluster, by VMID. :mod:`pvefleet.features.guests.owed` decides which have ended."""

@@ -15,12 +15,12 @@ from typing import NamedTuple
 from parsers import guest_conf
 from parsers.errors import ParseError
 from parsers.guest_conf import GuestConf, GuestSnapshot
+from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.guests import configs as guest_configs
 from pvefleet.facts.guests import pending_imports
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import CAN_LIST, Answers, Source
-from pvefleet.node_runtime.programs import python_program
 
 _FIND_BACKUP_PROCESSES = shlex.quote(python_program("pvefleet.facts.guests.backup_process_program"))
 # A PID file can outlive its process and the PID can be reused, so the `-id` argument of the process decides.

@@ -17,12 +17,12 @@ from typing import Any
 from parsers.errors import ParseError
 from parsers.task_index import read_upid
 from pvefleet.core.native_errors import first_specific_error
+from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.guests.tasks import error_lines
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve import pmxcfs
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-from pvefleet.node_runtime.programs import python_program
 
 RUNNING, IO_ERROR = "running", "io-error"
 BUSY = "busy"

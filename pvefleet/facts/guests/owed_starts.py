@@ -13,7 +13,7 @@ from pvefleet.facts.sources import Source, from_json, if_listed, read_once
 _NAME = "owed-starts"
 _FILE_NAME = "pvefleet-owed-starts.json"
 RECORD = f"/etc/pve/{_FILE_NAME}"
-"""Written by :mod:`pvefleet.guests.owed_program`. It exists only while it lists a guest."""
+"""Written by :mod:`pvefleet.features.guests.owed_program`. It exists only while it lists a guest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +25,7 @@ class OwedStart:
         event: identifies what stopped the guest, such as one cluster shutdown.
         since: when the start was recorded, in seconds since the epoch.
         reason: a clause that says why the command did not start the guest.
-        identity: as :func:`pvefleet.cluster.guest_identity.identity_of` returns it.
+        identity: as :func:`pvefleet.model.guests.identity.identity_of` returns it.
         is_start: False if only the failback is recorded.
         home, target: the cluster's names of the nodes from and to which a failover has moved the guest, if one has.
         is_restored: the guest has left *home* by a restore from a backup.
@@ -77,4 +77,4 @@ def _parse(answers: PollAnswers) -> Seen[Mapping[int, OwedStart]]:
 
 _SOURCE = Source(_NAME, if_listed(RECORD, read_once(RECORD)), 3, needs_pmxcfs=True, quick=True, inline=True)
 OWED_STARTS = ParsedSection(_NAME, (_SOURCE,), _parse, notes_only=True)
-"""The recorded starts of the whole cluster, by VMID. :mod:`pvefleet.guests.owed` decides which are still owed."""
+"""The recorded starts of the whole cluster, by VMID. :mod:`.guests.owed` decides which are still owed."""

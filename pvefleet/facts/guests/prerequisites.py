@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.core.remote_files import SINGLE_READ
+from pvefleet.core.storage.types import known_types
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-from pvefleet.node_runtime.scripts import shell_script
-from pvefleet.storage.types import known_types
 
 Version = tuple[int, int]
 """The major and minor number of a QEMU or machine version."""

@@ -23,6 +23,8 @@ from parsers.errors import ParseError
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from parsers.storage_cfg import Storage
+from pvefleet.core.node_runtime.allow_list.cluster_formats import STORAGE
+from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import exec_unless_stuck
 from pvefleet.facts.section import ParsedSection
@@ -30,8 +32,6 @@ from pvefleet.facts.sources import CAN_LIST, Answers, Source, read_once
 from pvefleet.facts.storage import zfs
 from pvefleet.facts.storage.implied import with_local
 from pvefleet.facts.storage.zfs_pools import STATES_SOURCE, imported_pools
-from pvefleet.node_runtime.allow_list.cluster_formats import STORAGE
-from pvefleet.node_runtime.programs import python_program
 
 T = TypeVar("T")
 
@@ -190,7 +190,7 @@ _POOL_OR_DISK = re.compile(r"^[^/]+$|/(vm|base|subvol|basevol)-[0-9]+-[^/]*$")
 
 # Usually all lines are allowed, and grep proves that much faster than Python starts.
 _ALLOWED_LINES = "|".join(pattern for pattern in STORAGE.allowed if "(?P<" not in pattern)
-_STORAGE_FILTER = python_program("pvefleet.node_runtime.allow_list.storage_program", "print_storages()")
+_STORAGE_FILTER = python_program("pvefleet.core.node_runtime.allow_list.storage_program", "print_storages()")
 _ALLOWED_STORAGES = f"""\
 storages=$({read_once(_STORAGES)}) || return
 LC_ALL=C grep -qvxP {shlex.quote(f"(?!.*#)(?:{_ALLOWED_LINES}|)")} <<END

@@ -14,13 +14,13 @@ from enum import StrEnum
 
 from parsers.errors import ParseError
 from pvefleet.core.copy_progress import CopyProgress, average_rate, percent_of, read_progress
+from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.guests.replication import LOGS, STATE
 from pvefleet.facts.guests.transfers_program import IO_UNIT, work_units
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-from pvefleet.node_runtime.programs import python_program
 
 _NAME = "transfers"
 _TASK_LOGS = "/var/log/pve/tasks"

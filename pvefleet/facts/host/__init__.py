@@ -1,1 +1,1 @@
-"""A node's operating system: services, packages, kernel log, network and resource usage."""
+"""A node's operating system: services, packages, kernels, network and resource usage."""

@@ -10,12 +10,12 @@ from parsers import ip_addr, network_interfaces
 from parsers.errors import ParseError
 from parsers.ip_addr import Interface
 from parsers.network_interfaces import Stanza
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.host import health
 from pvefleet.facts.host.health import ResolvedName
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-from pvefleet.node_runtime.scripts import shell_script
 
 CONFIG_FILE = "/etc/network/interfaces"
 PENDING_FILE = f"{CONFIG_FILE}.new"

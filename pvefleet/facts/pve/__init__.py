@@ -1,1 +1,1 @@
-"""Proxmox VE's own services and files: pmxcfs, HA, tasks and certificates."""
+"""Proxmox VE's own services and files: pmxcfs, HA and the logins between nodes."""

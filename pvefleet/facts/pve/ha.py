@@ -24,10 +24,10 @@ from parsers.ha_rules_cfg import HaRule
 from parsers.lrm_status import LrmStatus
 from parsers.manager_status import ManagerStatus
 from pvefleet.core import perl_text
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import CAN_LIST, PRINT_CLOCK, Answers, Source
-from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)

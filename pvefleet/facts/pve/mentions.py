@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from parsers.errors import ParseError
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)

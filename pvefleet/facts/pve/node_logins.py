@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 
 from parsers.errors import ParseError
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, if_listed, read_generated, read_once
-from pvefleet.node_runtime.scripts import shell_script
 
 MIGRATION, REPLICATION = "migration", "replication"
 _CONFIG = "/etc/pve/datacenter.cfg"

@@ -9,9 +9,9 @@ from parsers import corosync_qnetd_tool
 from parsers.corosync_qnetd_tool import QnetdCluster
 from parsers.errors import ParseError
 from pvefleet.core.node import Node, Outcome
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.core.remote_files import run_script
 from pvefleet.facts.section import Section
-from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,9 @@ from parsers.errors import ParseError
 from pvefleet.core.errors import UsageError
 from pvefleet.core.formatting import count
 from pvefleet.core.node import Outcome
+from pvefleet.core.node_runtime.allow_list.cluster_formats import STORAGE
+from pvefleet.core.node_runtime.allow_list.guest_program import allowed_config
+from pvefleet.core.node_runtime.allow_list.lines import allowed_text
 from pvefleet.facts.backup.jobs import jobs_output
 from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.cluster_facts import UNKNOWN_HOST, SavedCopy
@@ -39,9 +42,6 @@ from pvefleet.facts.replay.saved_files import (
     refuse_live_directory,
 )
 from pvefleet.facts.sources import Answer, Answers
-from pvefleet.node_runtime.allow_list.cluster_formats import STORAGE
-from pvefleet.node_runtime.allow_list.guest_program import allowed_config
-from pvefleet.node_runtime.allow_list.lines import allowed_text
 
 _PVE = "etc/pve/"
 _NODE = re.compile(r"nodes/([A-Za-z0-9][A-Za-z0-9.-]*)")

@@ -12,13 +12,17 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
 
+from pvefleet.core.node_runtime.allow_list import cluster_formats, host_formats
+from pvefleet.core.node_runtime.allow_list.guest_program import (
+    allowed_backup_configs,
+    allowed_config,
+    rewritten_archive,
+)
+from pvefleet.core.node_runtime.allow_list.lines import WITHHELD, Format, allowed_text, placeholder
 from pvefleet.facts.changes import document
 from pvefleet.facts.changes.file_content import allowed_value
 from pvefleet.facts.changes.items import Key, Value
 from pvefleet.facts.guests import configs as guest_configs
-from pvefleet.node_runtime.allow_list import cluster_formats, host_formats
-from pvefleet.node_runtime.allow_list.guest_program import allowed_backup_configs, allowed_config, rewritten_archive
-from pvefleet.node_runtime.allow_list.lines import WITHHELD, Format, allowed_text, placeholder
 
 _PLACEHOLDER = re.compile(WITHHELD.pattern.encode())
 

@@ -8,11 +8,11 @@ from itertools import pairwise
 from parsers import task_log
 from parsers.errors import ParseError
 from pvefleet.core import failure_reason
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.facts.task_logs import WITHOUT_OPTIONS
-from pvefleet.node_runtime.scripts import shell_script
 
 FOLDER = "/var/lib/pvefleet/tasks"
 """Holds one directory per task, with its start time, output and exit status."""

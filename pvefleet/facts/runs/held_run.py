@@ -9,11 +9,11 @@ from typing import Any
 
 from parsers.errors import ParseError
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, read_fingerprint
+from pvefleet.core.node_runtime.revert_timer import FIRED
+from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-from pvefleet.node_runtime.revert_timer import FIRED
-from pvefleet.node_runtime.scripts import shell_script
 
 FOLDER = "/var/lib/pvefleet"
 """The directory in which a node keeps its lease and the run journals."""

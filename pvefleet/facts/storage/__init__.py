@@ -1,1 +1,1 @@
-"""A node's disks, mounts and storages: ZFS, LVM, RAID and Ceph."""
+"""A node's storages: ZFS, LVM, RAID and Ceph."""

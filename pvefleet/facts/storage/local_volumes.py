@@ -7,12 +7,12 @@ import shlex
 from collections.abc import Mapping
 
 from parsers.errors import ParseError
+from pvefleet.core.storage.listing import awk_listers
+from pvefleet.core.storage.types import known_types
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import split_probes, with_probes
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, if_listed, read_once
-from pvefleet.storage.listing import awk_listers
-from pvefleet.storage.types import known_types
 
 LocalVolumes = Mapping[str, Seen[frozenset[str]]]
 """By storage, the last component of each volume's name. Only ZFS, LVM, Btrfs and directory storages are listed."""

@@ -1,6 +1,6 @@
 """The volumes on non-ZFS storages, as each storage lists them.
 
-:mod:`pvefleet.storage.naming` knows how each storage type names its snapshots. A storage that does not
+:mod:`pvefleet.core.storage.naming` knows how each storage type names its snapshots. A storage that does not
 respond or has an unknown type is still included, and is marked as incompletely read.
 """
 
@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
+from pvefleet.core.node_runtime.scripts import shell_script
+from pvefleet.core.storage.listing import awk_listers
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import split_probes, with_probes
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-from pvefleet.node_runtime.scripts import shell_script
-from pvefleet.storage.listing import awk_listers
 
 
 @dataclass(frozen=True, slots=True)

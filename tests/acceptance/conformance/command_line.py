@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from pvefleet.cluster.runs.report import CLOSED
+from pvefleet.engine.reports.runs import CLOSED
 from tests.acceptance.conformance.cluster import wait_until
 
 _SECONDS = 1800.0

@@ -8,11 +8,11 @@ from functools import cache
 
 import pytest
 
-from pvefleet.app.read_only import how_to_allow_changes
+from pvefleet.cli.read_only import how_to_allow_changes
 from pvefleet.core.errors import PvefleetError
-from pvefleet.fleet.environment import current_environment
-from pvefleet.fleet.inventory import load_inventory
-from pvefleet.fleet.paths import require_hosts_toml
+from pvefleet.transport.environment import current_environment
+from pvefleet.transport.inventory import load_inventory
+from pvefleet.transport.paths import require_hosts_toml
 from tests.acceptance.conformance.cluster import Cluster
 from tests.acceptance.conformance.command_line import CommandLine
 from tests.acceptance.conformance.guests import NAME, Container, Guest, Vm, existing_guest, foreign_guests

@@ -9,9 +9,9 @@ import time
 from dataclasses import dataclass
 from functools import partial
 
-from pvefleet.evidence.bmc import fetch_password
-from pvefleet.fleet.bmc import open_bmc
-from pvefleet.fleet.environment import current_environment
+from pvefleet.cli.evidence.bmc import fetch_password
+from pvefleet.transport.bmc import open_bmc
+from pvefleet.transport.environment import current_environment
 from tests.acceptance.conformance.cluster import WAIT_SECONDS, Cluster
 from tests.acceptance.conformance.command_line import CommandLine
 

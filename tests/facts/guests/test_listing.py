@@ -15,10 +15,10 @@ import pytest
 
 from lab.pve import guest_process
 from pvefleet.facts.guests import listing as guests
-from pvefleet.facts.guests.instances import GUEST_INSTANCES, parse_guest_instances
 from pvefleet.facts.guests.listing import GuestProcesses, LocalGuest, LocalGuests
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answer, Answers
+from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES, parse_guest_instances
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 SOCKETS = """\

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from parsers import guest_conf
-from pvefleet.cluster.guest_identity import identity_of
 from pvefleet.facts import cluster
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.guests import marks as guest_marks
@@ -20,6 +19,7 @@ from pvefleet.facts.guests.replication import STATE
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.sources import Answer, Answers
+from pvefleet.model.guests.identity import identity_of
 from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 

@@ -11,15 +11,15 @@ from pathlib import Path
 import pytest
 
 from fabfile import ns
-from pvefleet.cluster.report import ClusterReport
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Severity
+from pvefleet.core.report import ClusterReport
 from pvefleet.facts.replay import file_limits, offline, saved_files
 from pvefleet.facts.replay.file_format import FileFormat
-from pvefleet.ha.status_command import ha_status
-from pvefleet.runbooks.drill_command import run_drill
-from pvefleet.runbooks.drill_view import drill_page
-from pvefleet.status.check import checked_sections
+from pvefleet.features.ha.status_command import ha_status
+from pvefleet.features.runbooks.drill_command import run_drill
+from pvefleet.features.runbooks.drill_view import drill_page
+from pvefleet.features.status.check import checked_sections
 from tests.support.etc_pve import SECRET, STORAGES, write_etc_pve, write_files
 from tests.support.forked import pvefleet
 from tests.support.offline_reports import NOT_CHECKED, RECOVERIES, check, codes, fleet_of, shell

@@ -17,12 +17,12 @@ from pathlib import Path
 import pytest
 
 import parsers
-from pvefleet.app.parse_command import parse_stdin
+from pvefleet.cli.parse_command import parse_stdin
 from pvefleet.core.errors import NotUnderstood, UsageError
-from pvefleet.diagnosis.logs import recording as log_recording
-from pvefleet.diagnosis.logs.journals import LogQuery
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.replay import offline, recording
+from pvefleet.features.diagnosis.logs import recording as log_recording
+from pvefleet.features.diagnosis.logs.journals import LogQuery
 from tests.support.in_memory.world import World
 
 NESTED = "[" * 200_000

@@ -20,7 +20,7 @@ import pytest
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.replay import file_limits, offline, saved_files
 from pvefleet.facts.replay.file_format import FileFormat
-from pvefleet.runbooks.drill_command import run_drill
+from pvefleet.features.runbooks.drill_command import run_drill
 from tests.support.etc_pve import SECRET, write_etc_pve
 from tests.support.offline_reports import NOT_CHECKED, RECOVERIES, check, codes, fleet_of
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.on_node import recorded_fleet
-from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.runbooks.drill_command import run_drill
-from pvefleet.status.check import check_report, checked_sections
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.on_node import recorded_fleet
+from pvefleet.features.runbooks.drill_command import run_drill
+from pvefleet.features.status.check import check_report, checked_sections
+from pvefleet.transport.environment import Environment
 from tests.support.etc_pve import FIXTURES, write_etc_pve
 from tests.support.forked import pvefleet
 from tests.support.offline_reports import check, codes, fleet_of, shell

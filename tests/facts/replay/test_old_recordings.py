@@ -10,22 +10,22 @@ from typing import Any
 
 import pytest
 
-from pvefleet.app.on_node import replay_fleet
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.on_node import replay_fleet
 from pvefleet.core.errors import ExitCode
-from pvefleet.corosync.checks import corosync_report
 from pvefleet.facts.quorum.corosync import SETTINGS
 from pvefleet.facts.replay import recording
 from pvefleet.facts.section import all_sections
 from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP
-from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.list_command import list_guests
-from pvefleet.ha.status_command import ha_status
-from pvefleet.replication.report_command import replication_status
-from pvefleet.runbooks.list_show_print_command import list_runbooks
-from pvefleet.snapshots.list_command import list_orphans, list_snapshots
-from pvefleet.status.check_command import run_checks
-from pvefleet.status.command import cluster_status
+from pvefleet.features.corosync.checks import corosync_report
+from pvefleet.features.guests.list_command import list_guests
+from pvefleet.features.ha.status_command import ha_status
+from pvefleet.features.replication.report_command import replication_status
+from pvefleet.features.runbooks.list_show_print_command import list_runbooks
+from pvefleet.features.snapshots.list_command import list_orphans, list_snapshots
+from pvefleet.features.status.check_command import run_checks
+from pvefleet.features.status.command import cluster_status
+from pvefleet.transport.environment import Environment
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import make_storage_world
 from tests.support.scenarios.status_reports import render_text_and_json

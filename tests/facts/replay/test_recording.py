@@ -14,9 +14,9 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.replay import recording
 from pvefleet.facts.runs.held_run import RUNS
-from pvefleet.guests.listing import guest_list
-from pvefleet.guests.selector import parse
-from pvefleet.status.reports import status_report
+from pvefleet.features.guests.listing import guest_list
+from pvefleet.features.guests.selector import parse
+from pvefleet.features.status.reports import status_report
 from tests.support.in_memory.world import World
 
 

@@ -13,8 +13,8 @@ from pvefleet.facts import cluster
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.replay import recording
 from pvefleet.facts.section import all_sections
-from pvefleet.ha.status_command import ha_status_report
-from pvefleet.snapshots.config import snapshot_config
+from pvefleet.features.ha.status_command import ha_status_report
+from pvefleet.features.snapshots.config import snapshot_config
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.scenarios.status_reports import REPORTS, render_text_and_json
 

@@ -13,7 +13,7 @@ from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.guests.room import ROOM, STORAGES, parse_storage_states
 from pvefleet.facts.sources import scaled_timeout
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
-from pvefleet.runbooks.conditions import _storage_status
+from pvefleet.features.runbooks.conditions import _storage_status
 from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked

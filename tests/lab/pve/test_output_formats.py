@@ -9,10 +9,10 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from pvefleet.diagnosis.reboot_cause.sources import BOOTS, MEMBERSHIPS
 from pvefleet.facts.pve.pmxcfs import PROBE
 from pvefleet.facts.section import all_sections
 from pvefleet.facts.sources import compose_script, decode_answers, extend_timeouts
+from pvefleet.features.diagnosis.reboot_cause.sources import BOOTS, MEMBERSHIPS
 from tests.lab.pve.conftest import FIRST_BLOCK
 from tests.outputs.formats import formats_of, real_formats
 from tests.support.local_sources import NONCE

@@ -16,7 +16,7 @@ from lab.pve.replication import calendar, config, state, volumes
 from lab.pve.replication.config import Job
 from lab.pve.storage import Storage, Volume
 from lab.pve.zfs_plugin import ZfsPlugin
-from pvefleet.replication import schedule_parser
+from pvefleet.features.replication import schedule_parser
 from tests.lab.pve.captures import Capture
 
 NOW = 1_795_237_500

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.pve.certificates import CERTIFICATES, NODE_CERTIFICATE
+from pvefleet.features.certificates.sources.certificates import CERTIFICATES, NODE_CERTIFICATE
 from tests.outputs.case import empty, failing, known, reads, rows
 from tests.outputs.replay import FIXTURES, ReplayNode
 from tests.support.tls import write_self_signed

@@ -8,20 +8,20 @@ from contextlib import suppress
 from pathlib import Path
 from unittest.mock import MagicMock, Mock
 
-from pvefleet.access.discovery import neighbours
-from pvefleet.cluster_power.emergency.job import Job
-from pvefleet.diagnosis.reboot_cause import sources as reboot_cause
-from pvefleet.diagnosis.reboot_cause.report import Origin
 from pvefleet.engine import stopped_runs
-from pvefleet.facts.boot.system import DKMS, ORDERING_CYCLES
 from pvefleet.facts.guests.machine_states_program import UNITS, Probe
 from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.host.kernel_log import KERNEL_LOG
 from pvefleet.facts.host.packages import BEFORE_UPGRADE, PACKAGE_CHANGES, PACKAGES, UPGRADE
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.recovery.guest_restore import progress
+from pvefleet.features.access.discovery import neighbours
+from pvefleet.features.cluster_power.emergency.job import Job
+from pvefleet.features.diagnosis.reboot_cause import sources as reboot_cause
+from pvefleet.features.diagnosis.reboot_cause.report import Origin
+from pvefleet.features.diagnosis.sources.boot_system import DKMS, ORDERING_CYCLES
+from pvefleet.features.diagnosis.sources.kernel_log import KERNEL_LOG
+from pvefleet.features.recovery.guest_restore import progress
 from tests.outputs.case import empty, failing, known, reads, rows
 from tests.outputs.replay import ReplayNode
 

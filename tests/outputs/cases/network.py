@@ -6,10 +6,8 @@ import re
 from pathlib import Path
 from unittest.mock import Mock, patch
 
-from pvefleet.evidence import probe
-from pvefleet.evidence.probe import ProbeSign
-from pvefleet.facts.boot.nics_program import udev_names
-from pvefleet.facts.boot.system import BOOT_HOSTNAME
+from pvefleet.cli.evidence import probe
+from pvefleet.cli.evidence.probe import ProbeSign
 from pvefleet.facts.guests.room import HOST_RESOURCES
 from pvefleet.facts.host.firewall import CLUSTER_FILE, FIREWALL
 from pvefleet.facts.host.health import HEALTH
@@ -19,7 +17,9 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.node_logins import NODE_LOGINS, TRANSFER_NETWORKS
 from pvefleet.facts.quorum import split_probe
 from pvefleet.facts.sources import Source
-from pvefleet.membership import pairs_program, trust_qnetd_command
+from pvefleet.features.diagnosis.sources.boot_system import BOOT_HOSTNAME
+from pvefleet.features.diagnosis.sources.nics_program import udev_names
+from pvefleet.features.membership import pairs_program, trust_qnetd_command
 from tests.outputs.case import empty, failing, known, reads, rows
 from tests.outputs.replay import ReplayNode
 

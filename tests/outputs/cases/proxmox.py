@@ -14,8 +14,8 @@ from pvefleet.facts.host import machine
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
-from pvefleet.failover.start_steps import EJECT_MISSING_MEDIA
-from pvefleet.recovery.guest_restore import trial_program
+from pvefleet.features.failover.start_steps import EJECT_MISSING_MEDIA
+from pvefleet.features.recovery.guest_restore import trial_program
 from tests.outputs.case import Unknown, empty, failing, known, reads, rows
 from tests.outputs.replay import ReplayNode
 

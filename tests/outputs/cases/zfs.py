@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.boot.system import ENCRYPTION_ROOTS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.facts.storage.zfs_pools import POOL_STATES
-from pvefleet.facts.storage.zfs_references import ZFS_REFERENCES
-from pvefleet.failover import salvage
-from pvefleet.recovery.node_restore.node_program import Restore
+from pvefleet.features.diagnosis.sources.boot_system import ENCRYPTION_ROOTS
+from pvefleet.features.failover import salvage
+from pvefleet.features.recovery.node_restore.node_program import Restore
+from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES
 from tests.outputs.case import empty, failing, known, reads, rows
 from tests.outputs.replay import ReplayNode
 

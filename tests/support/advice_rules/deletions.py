@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from pvefleet.cluster.advice.deletion import Deletion
 from pvefleet.core.advice import NextStepKind
+from pvefleet.model.advice.deletion import Deletion
 from tests.support.advice_rules.advice import Advice
 
 _DELETING_COMMANDS = (

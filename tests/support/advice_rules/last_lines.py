@@ -9,15 +9,15 @@ from collections.abc import Collection, Iterator
 from contextlib import redirect_stderr
 from typing import Any
 
-from pvefleet.app.error_output import report_error
-from pvefleet.app.registry import view_of
-from pvefleet.cluster.runs.report import PlanReport, RunReport
+from pvefleet.cli.error_output import report_error
+from pvefleet.cli.registry import view_of
+from pvefleet.cli.views.headline import next_step
+from pvefleet.cli.views.present import present
 from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.finding import Finding
 from pvefleet.core.statements import HOW_VERIFIED
-from pvefleet.views.headline import next_step
-from pvefleet.views.present import present
+from pvefleet.engine.reports.runs import PlanReport, RunReport
 
 _ACCEPTS = re.compile(r"--accept[ =]\S+=")
 _CONFIRMS = re.compile(r"""--confirm[ =]((?:'[^']*'|"[^"]*"|[^\s'"])+)""")

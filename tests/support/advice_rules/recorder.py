@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.runs.report import PlanReport, RunNoteReport, RunReport, ShownRun
+from pvefleet.cli.views import console, present
+from pvefleet.cli.views.output import Output
 from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.finding import Finding
-from pvefleet.views import console, present
-from pvefleet.views.output import Output
+from pvefleet.engine.reports.runs import PlanReport, RunNoteReport, RunReport, ShownRun
 from tests.support.advice_rules import deletions, last_lines, placeholders, shared_fixes
 from tests.support.advice_rules.advice import Advice
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
+from pvefleet.cli.views import finding_groups
 from pvefleet.core.finding import Finding
-from pvefleet.views import finding_groups
 
 _ONLY_FOR_FIRST = "This fix is for the first finding"
 

@@ -7,9 +7,9 @@ import tarfile
 import zlib
 from functools import lru_cache
 
-from pvefleet.node_runtime.allow_list import guest_program
-from pvefleet.node_runtime.allow_list.cluster_formats import STORAGE
-from pvefleet.node_runtime.allow_list.lines import allowed_text
+from pvefleet.core.node_runtime.allow_list import guest_program
+from pvefleet.core.node_runtime.allow_list.cluster_formats import STORAGE
+from pvefleet.core.node_runtime.allow_list.lines import allowed_text
 
 _ARCHIVE_CALL = re.compile(rb"compress_archive\((True|False), [^\w)]*([\w.-]*)")
 

@@ -8,16 +8,16 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
-from pvefleet.cluster.runs.report import RunEvent
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Node, Outcome
-from pvefleet.engine.failure_evidence import journal_failures
+from pvefleet.engine.reports.runs import RunEvent
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.quorum.qnetd import QNETD
 from pvefleet.facts.section import Login, Reads, Section
+from pvefleet.features.diagnosis.failed_step_command import journal_failures
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, WorldConnection
 

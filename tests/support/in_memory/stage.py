@@ -19,9 +19,9 @@ from lab.pve.cfs import CommandError
 from pvefleet.core.evidence import Proof
 from pvefleet.core.node import CommandResult
 from pvefleet.engine.tasks_on_node import BACKLOG
-from pvefleet.facts.quorum import fallback
 from pvefleet.facts.runs import held_run, last_shutdown
 from pvefleet.facts.sources import Source
+from pvefleet.features.corosync.sources import fallback
 from tests.support.in_memory.call import Call, Hook, Interrupted, Program, Violation, Work
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Process

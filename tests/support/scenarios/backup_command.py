@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pvefleet.core.node import CommandResult
-from pvefleet.fleet.local import LocalNode
+from pvefleet.transport.local import LocalNode
 
 
 class DirectoryNode(LocalNode):

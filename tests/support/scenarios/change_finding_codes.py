@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.findings import guest_power
-from pvefleet.findings.catalogue import kinds_in
+from pvefleet.core.findings import guest_power
+from pvefleet.core.findings.catalogue import kinds_in
 
 CODES_RAISED_BY_CHANGES: frozenset[str] = frozenset(
     {"ACM-W-0001", "GST-I-0014", "HAV-W-0033", "HAV-W-0034", "HAV-W-0035", "HAV-E-0036", "HAV-I-0037", "SIT-I-0006"}

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from pvefleet.corosync.change_links import AddLink, ChangeLink, RemoveLink
-from pvefleet.corosync.link_findings import AddressProbe
+from pvefleet.features.corosync.change_links import AddLink, ChangeLink, RemoveLink
+from pvefleet.features.corosync.link_findings import AddressProbe
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from parsers import corosync_conf
-from pvefleet.cluster.runs.report import RunReport
-from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
+from pvefleet.engine.reports.runs import RunReport
+from pvefleet.features.corosync.set_totem import SetTotem
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

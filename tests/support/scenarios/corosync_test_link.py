@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from pvefleet.cluster.runs.report import RunReport
-from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
+from pvefleet.engine.reports.runs import RunReport
+from pvefleet.features.corosync.test_link import TestLink as LinkTest
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
-from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.features.snapshots.create import CreateSnapshots
 from tests.support.in_memory.call import Call, Hook, Interrupted, Work
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pvefleet.snapshots.delete_and_prune import PruneSnapshots
-from pvefleet.snapshots.delete_checks import Series
-from pvefleet.snapshots.retention import Keep
+from pvefleet.features.snapshots.delete_and_prune import PruneSnapshots
+from pvefleet.features.snapshots.delete_checks import Series
+from pvefleet.features.snapshots.retention import Keep
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, make_storage_world
 

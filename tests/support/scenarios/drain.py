@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from pvefleet.cluster.runs.report import PlanReport, RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.reports.runs import PlanReport, RunReport
 from tests.support.in_memory.stage import Stage
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster_power.cluster_command import last_shutdown, start_from_shutdown
-from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
-from pvefleet.cluster_power.start_cluster import StartCluster
 from pvefleet.engine import journal_copies
+from pvefleet.features.cluster_power.cluster_command import last_shutdown, start_from_shutdown
+from pvefleet.features.cluster_power.shutdown_cluster import ShutdownCluster
+from pvefleet.features.cluster_power.start_cluster import StartCluster
 from tests.support.in_memory.stage import Stage
 
 NODES = ("pve01", "pve02", "pve03")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pvefleet.cluster.runs.report import RunReport
 from pvefleet.core.evidence import Proof
 from pvefleet.core.evidence_level import Level
-from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
+from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.engine import planning, runs
-from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.engine.reports.runs import RunReport
+from pvefleet.features.corosync.expected_votes.procedure import SetExpectedVotes
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

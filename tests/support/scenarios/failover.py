@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from pvefleet.cluster.runs.report import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.failover.decide import FailoverOptions
-from pvefleet.failover.procedure import Failover
+from pvefleet.engine.reports.runs import RunReport, RunState
+from pvefleet.features.failover.decide import FailoverOptions
+from pvefleet.features.failover.procedure import Failover
 from tests.support import interrupted_runs
 from tests.support.failover_stage import stage_with_dead_node
 from tests.support.failover_world import make_failover_world

@@ -14,7 +14,7 @@ from lab.bmc import BmcService
 from lab.state import BMC_USER
 from pvefleet.core.bmc import Bmc
 from pvefleet.core.inventory import BmcEntry, Endpoint
-from pvefleet.fleet.bmc import open_bmc
+from pvefleet.transport.bmc import open_bmc
 
 
 def fingerprint(certificate: Path) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pvefleet.core.inventory import Inventory
-from pvefleet.fleet.inventory import load_inventory
+from pvefleet.transport.inventory import load_inventory
 
 ONE_NODE_TOML = '[clusters.prod.nodes.pve01]\naddress = "10.0.1.11"\n'
 TWO_NODES_TOML = ONE_NODE_TOML + '[clusters.prod.nodes.pve02]\naddress = "10.0.1.12"\n'

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from pvefleet.ha import rules_command
-from pvefleet.ha.manage_groups import SetGroup
+from pvefleet.features.ha import rules_command
+from pvefleet.features.ha.manage_groups import SetGroup
 from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.ha_manage_rules import ha_world_of, make_ha_rules_stage
 

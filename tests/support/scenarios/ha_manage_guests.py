@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from pvefleet.cluster.runs.report import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.reports.runs import RunReport
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

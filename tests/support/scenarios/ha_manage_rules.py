@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from pvefleet.cluster.runs.report import RunReport
 from pvefleet.engine import planning, runs
-from pvefleet.ha import rules_command
-from pvefleet.ha.manage_rules import AddRule
+from pvefleet.engine.reports.runs import RunReport
+from pvefleet.features.ha import rules_command
+from pvefleet.features.ha.manage_rules import AddRule
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

@@ -9,8 +9,8 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.ha.forecast import OutcomeKind
-from pvefleet.ha.what_if_report import WhatIfReport
+from pvefleet.features.ha.forecast import OutcomeKind
+from pvefleet.features.ha.what_if_report import WhatIfReport
 from tests.support.in_memory.world import World, make_storage_world
 
 SHARED_DISK = "scsi0: ceph:vm-{}-disk-0,size=4G\n"

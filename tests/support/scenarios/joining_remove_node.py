@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from pvefleet.cluster.runs.report import RunReport
 from pvefleet.core.evidence import Proof
 from pvefleet.core.evidence_level import Level
+from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.engine import planning, runs
-from pvefleet.findings.catalogue import kind_by_code
-from pvefleet.membership.remove import RemoveNode
+from pvefleet.engine.reports.runs import RunReport
+from pvefleet.features.membership.remove import RemoveNode
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.call import Call
 from tests.support.in_memory.process import Process

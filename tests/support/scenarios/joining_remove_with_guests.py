@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pvefleet.membership.remove import RemoveNode
+from pvefleet.features.membership.remove import RemoveNode
 from tests.support.drain_stage import make_drain_world
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pvefleet.cluster.runs.report import RunReport
 from pvefleet.engine import planning, runs
-from pvefleet.membership.reset import ResetNode
+from pvefleet.engine.reports.runs import RunReport
+from pvefleet.features.membership.reset import ResetNode
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage

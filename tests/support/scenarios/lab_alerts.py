@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
-from pvefleet.agent.alerts.shared_state import RUNTIME_DIRECTORY
-from pvefleet.agent.alerts.state import parse_state
+from pvefleet.features.agent.alerts.shared_state import RUNTIME_DIRECTORY
+from pvefleet.features.agent.alerts.state import parse_state
 from tests.support.alert_receiver import Receiver, lab_receiver
 from tests.support.corosync_lab import sh
 from tests.support.labs import mark_lab_for_replacement

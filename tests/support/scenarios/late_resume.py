@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app import consent
-from pvefleet.app import runs as run_commands
-from pvefleet.app.consent import require_confirmation_text
+from pvefleet.cli import consent
+from pvefleet.cli import runs as run_commands
+from pvefleet.cli.consent import require_confirmation_text
 from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.snapshots_rollback_guest import make_rollback, world_with_three_snapshots
 from tests.support.stage_operator import StageOperator

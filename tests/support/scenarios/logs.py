@@ -6,13 +6,13 @@ import gzip
 import json
 from dataclasses import dataclass, field
 
+from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.diagnosis.logs.command import parse_query
-from pvefleet.diagnosis.logs.journals import LogQuery
-from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.fleet import Fleet
+from pvefleet.features.diagnosis.logs.command import parse_query
+from pvefleet.features.diagnosis.logs.journals import LogQuery
+from pvefleet.transport.environment import Environment
 
 NOW = 1_795_000_000.0
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from pvefleet.cluster.runs.report import RunState
 from pvefleet.engine.journal import Entry
-from pvefleet.runbooks.execution import RunbookExecutor, StepOutcome, UnmetCondition
-from pvefleet.runbooks.filled import Condition, FilledStep
+from pvefleet.engine.reports.runs import RunState
+from pvefleet.features.runbooks.execution import RunbookExecutor, StepOutcome, UnmetCondition
+from pvefleet.features.runbooks.filled import Condition, FilledStep
 
 
 class Killed(BaseException):

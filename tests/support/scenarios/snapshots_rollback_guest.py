@@ -6,7 +6,7 @@ from typing import Any
 
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
-from pvefleet.snapshots.rollback import RollbackGuest
+from pvefleet.features.snapshots.rollback import RollbackGuest
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.world import World, make_storage_world

@@ -7,15 +7,15 @@ from collections.abc import Callable
 from typing import Any
 
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.listing import guest_list
-from pvefleet.guests.selector import parse
-from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report
-from pvefleet.replication.job_list import replication_list
-from pvefleet.replication.job_log import replication_log
-from pvefleet.replication.status import replication_report
-from pvefleet.snapshots.listing import snapshot_list
-from pvefleet.status.check import check_report
-from pvefleet.status.reports import links_report, nodes_report, status_report
+from pvefleet.features.guests.listing import guest_list
+from pvefleet.features.guests.selector import parse
+from pvefleet.features.ha.checks import ha_groups_report, ha_report, ha_rules_report
+from pvefleet.features.replication.job_list import replication_list
+from pvefleet.features.replication.job_log import replication_log
+from pvefleet.features.replication.status import replication_report
+from pvefleet.features.snapshots.listing import snapshot_list
+from pvefleet.features.status.check import check_report
+from pvefleet.features.status.reports import links_report, nodes_report, status_report
 from tests.support.report_output import present
 
 REPORTS: dict[str, Callable[[ClusterFacts], Any]] = {

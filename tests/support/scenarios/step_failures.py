@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.runs.report import RunReport
+from pvefleet.engine.reports.runs import RunReport
 
 
 def failure_reasons(report: RunReport) -> str:

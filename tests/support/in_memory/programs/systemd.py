@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 
 from lab.pve.cfs import CommandError
-from pvefleet.facts.quorum import fallback
 from pvefleet.facts.runs.detached import UNIT
+from pvefleet.features.corosync.sources import fallback
 from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.node import COROSYNC, CRM, QDEVICE, SERVICES
 from tests.support.in_memory.programs import certificates, power, units

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from lab.pve.ha import section
-from pvefleet.cluster.ha_model import SAVED_STATES_FILE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA, HA_HISTORY
 from pvefleet.facts.section import Section
+from pvefleet.model.ha.state import SAVED_STATES_FILE
 from tests.support.in_memory.node import CRM, NOW, Answer, WorldNode
 
 

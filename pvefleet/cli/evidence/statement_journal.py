@@ -1,0 +1,88 @@
+"""Write, read and revoke the journaled statements that nodes are off, by the rules in :mod:`.statements`.
+
+A failure to write is ignored. Without a statement, the operator is asked again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from pvefleet.cli.fleet import Fleet
+from pvefleet.core.node import CommandResult, Node
+from pvefleet.core.remote_files import run_script
+from pvefleet.engine import journal_copies
+from pvefleet.engine import statements as rules
+from pvefleet.engine.guard import BASE, SET_ENVIRONMENT
+from pvefleet.engine.journal import Entry
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.statements import StandingStatement
+from pvefleet.facts.cluster_facts import ClusterFacts
+
+_WRITE_TIMEOUT = 10.0
+# No lease is needed: the entry belongs to no attempt, and is appended in a single write.
+_APPEND = f"""\
+{SET_ENVIRONMENT}\
+journal={BASE}/runs/$1/journal
+[ ! -e "$journal" ] || {{ printf '\\n%s\\n' "$2" >>"$journal" && sync "$journal"; }}
+"""
+
+
+def journal_statements(fleet: Fleet, facts: ClusterFacts, run: str, statements: Mapping[str, str]) -> None:
+    """Add the operator's *statements*, by node, to the journal of *run*, which was planned from *facts*."""
+    if entry := rules.statement_entry(facts, statements, fleet.environment.timestamp()):
+        _append_on_nodes(fleet, facts, run, entry)
+
+
+def read_standing_statements(fleet: Fleet, facts: ClusterFacts, nodes: Sequence[str]) -> dict[str, StandingStatement]:
+    """Return the statements about *nodes* that still stand. *facts* need the EVIDENCE section."""
+    runs = _read_runs(fleet, facts) if nodes else ()
+    return {node: statement for node in nodes if (statement := rules.standing_statement(facts, runs, node))}
+
+
+def revoke_statements(fleet: Fleet, facts: ClusterFacts, nodes: Collection[str], *, on_nodes: bool) -> None:
+    """Revoke the statements about *nodes*, which show a sign of life, for when they are silent again.
+
+    A command that must change nothing does so only on this workstation. Any other also does so *on_nodes*.
+    """
+    for run in _read_runs(fleet, facts, with_revoked=True):
+        if any(statement.node in nodes for statement in rules.journaled_statements(run)):
+            with suppress(OSError):
+                marker = _revocation_marker(fleet, run)
+                marker.parent.mkdir(parents=True, exist_ok=True)
+                marker.touch()
+            if on_nodes:
+                _append_on_nodes(fleet, facts, run.header.id, rules.revocation_entry(fleet.environment.timestamp()))
+
+
+def _revocation_marker(fleet: Fleet, run: KnownRun) -> Path:
+    return fleet.environment.state_directory() / "revoked-statements" / run.header.id
+
+
+def _responding_nodes(fleet: Fleet, facts: ClusterFacts) -> list[Node]:
+    return [node for node in fleet.nodes if facts.responding_node(node.name)]
+
+
+def _read_runs(fleet: Fleet, facts: ClusterFacts, *, with_revoked: bool = False) -> list[KnownRun]:
+    """Read the journals without waiting for the unresponsive nodes."""
+    context = RunContext(
+        cluster=fleet.cluster,
+        nodes={node.name: node for node in _responding_nodes(fleet, facts)},
+        observe=lambda _reads: facts,
+        on_nodes=lambda work, nodes, seconds: fleet.fan_out(work, nodes=nodes, seconds=seconds),
+        time=fleet.environment,
+        runs_dir=fleet.environment.state_directory() / "runs",
+        owner="",
+        on_event=lambda _event: None,
+    )
+    runs = journal_copies.read_runs(context).runs
+    return [run for run in runs if with_revoked or not _revocation_marker(fleet, run).exists()]
+
+
+def _append_on_nodes(fleet: Fleet, facts: ClusterFacts, run: str, entry: Entry) -> None:
+    def append(node: Node) -> CommandResult:
+        return run_script(node, _APPEND, run, entry.line, timeout=_WRITE_TIMEOUT)
+
+    fleet.fan_out(append, nodes=_responding_nodes(fleet, facts), seconds=_WRITE_TIMEOUT)

@@ -1,0 +1,500 @@
+"""The ``run.*`` commands: list, show, pause, resume, undo and abort runs."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from pvefleet.cli import run_review
+from pvefleet.cli.change import ChangeOptions, run_context_for
+from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.cli.consent import collect_secrets, parse_accepts, require_confirmation_text, require_consent
+from pvefleet.cli.evidence.statement_journal import read_standing_statements
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.next_commands import resumable_without_terminal
+from pvefleet.cli.other_clusters import read_other_clusters
+from pvefleet.cli.registry import call_feature
+from pvefleet.cli.run_leases import (
+    lease_holders,
+    next_epoch,
+    postponed_reverts,
+    release_lease,
+    release_open_run,
+    require_down,
+    unreachable_holders,
+    with_rescue_next,
+)
+from pvefleet.cli.run_retry import retry_run
+from pvefleet.cli.skipped_node import unresponsive_node
+from pvefleet.cli.stored_run import stored_lanes, stored_procedure, stored_summary
+from pvefleet.cli.views.present import present_note
+from pvefleet.cli.views.progress import progress
+from pvefleet.core.advice import Hint, pvefleet_step, suggest
+from pvefleet.core.errors import NotUnderstood, Refused, UsageError
+from pvefleet.core.fingerprint import ClusterMatch
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.remote_files import run_script
+from pvefleet.engine import guard, journal_copies, quorum_gains, run_report, runs, stopped_runs
+from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
+from pvefleet.engine.fired_timer_report import with_fired_timers, without_fired_timers
+from pvefleet.engine.journal import Header, last_epoch, step_history
+from pvefleet.engine.journal import run_state as state
+from pvefleet.engine.journal_copies import KnownRun, KnownRuns
+from pvefleet.engine.lanes import actions_of
+from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.run_list import RunListReport, RunRow
+from pvefleet.engine.reports.runs import PASSED, PlanReport, RunNoteReport, RunReport, RunState, ShownRun, TakenRisk
+from pvefleet.engine.run_context import RunContext
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.runs.held_run import rescuing_run
+
+_Result = RunReport | RunNoteReport | PlanReport
+_PAUSE_TIMEOUT = 10.0
+LIST_RUNS = pvefleet_step("list the runs", f"{PROGRAM} run.list")
+
+
+def list_runs(fleet: Fleet) -> RunListReport:
+    """Return all runs that have a journal on a node or on this workstation, newest first."""
+    known = journal_copies.read_runs(run_context_for(fleet))
+    rows = tuple(_row(known_run) for known_run in known.runs)
+    listed = {known_run.header.id for known_run in known.runs}
+    notes = [_orphan_lease_note(run, known) for run in sorted({held.run for held in known.leases} - listed)]
+    unread = tuple(reason for _, reason in known.unread)
+    all_unread = len(unread) == len(fleet.nodes)
+    return RunListReport(fleet.cluster, rows, unread, (*notes, *known.damaged), all_unread=all_unread)
+
+
+def _orphan_lease_note(run: str, known: KnownRuns) -> str:
+    """Return the note for a lease whose run is not in the list."""
+    nodes = ", ".join(sorted(held.node for held in known.leases if held.run == run))
+    if any(held.run == run for held in known.foreign_leases):
+        return f"a run of another cluster left its lease on {nodes}; release it: {PROGRAM} run.clean --run {run}"
+    if any(foreign.header.id == run for foreign in known.foreign_runs):
+        return f"a run of another cluster holds the lease on {nodes}; show details: {PROGRAM} run.show {run}"
+    return f"run {run} holds the lease on {nodes} but has no journal; release it: {PROGRAM} run.clean --run {run}"
+
+
+def show_run(fleet: Fleet, run: str = "") -> ShownRun | RunNoteReport:
+    """Return the details of a run; by default, of the newest run."""
+    selected = select_run(fleet, run)
+    return run_details(run_context_for(fleet), selected) if isinstance(selected, KnownRun) else selected
+
+
+def select_run(fleet: Fleet, run: str) -> KnownRun | RunNoteReport:
+    """Return the run with this ID or prefix. If *run* is empty, return the newest run, or a note if there is none."""
+    context = run_context_for(fleet)
+    known = journal_copies.read_runs(context)
+    if not run and not known.runs:
+        return _note_report(fleet, known, "no runs found")
+    return find_run(context, known, run) if run else known.runs[0]
+
+
+def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
+    """Return the report of a run from its journal."""
+    notes = (
+        [known_run.judgement.reason]
+        if known_run.judgement.match is ClusterMatch.NOT_KNOWN and not known_run.closed
+        else []
+    )
+    if known_run.is_runbook:
+        report: RunReport = call_feature("report_runbook", known_run)
+    else:
+        procedure = stored_procedure(known_run)
+        report = run_report.build_run_report(
+            known_run.header, known_run.entries, runs.lanes_of(known_run.header, procedure), procedure
+        )
+        report = with_fired_timers(report, runs.lanes_of(known_run.header, procedure), known_run.fired_timers)
+        notes += report.notes
+    has_failed_again = any(failure.repeated for failure in report.failures)
+    if report.state is RunState.STUCK and not (known_run.is_runbook or known_run.fired_timers or has_failed_again):
+        # Status reports and refused changes lead here, so the way on is not another status report.
+        advice = tuple(step for step in report.advice if not step.is_suggestion)
+        report = replace(report, advice=advice, next_command=f"{PROGRAM} run.resume {report.id}")
+    if rescuer := rescuing_run(next((entry.why for entry in reversed(known_run.entries) if not entry.step), "")):
+        advice = tuple(step for step in report.advice if not step.is_suggestion)
+        report = replace(report, advice=advice, next_command=f"{PROGRAM} run.clean --run {report.id}")
+        notes.append(f"the guests of this run were rescued by run {rescuer}")
+    if report.state is RunState.RUNNING:
+        report, notes = _annotate_unfinished(
+            report, journal_copies.is_active_locally(context.runs_dir, known_run.header.id), notes
+        )
+    fields = {name: getattr(report, name) for name in RunReport.__dataclass_fields__}
+    fields["notes"] = tuple(notes)
+    return ShownRun(**fields)
+
+
+def _annotate_unfinished(report: RunReport, alive: bool | None, notes: list[str]) -> tuple[RunReport, list[str]]:
+    """Return the report of an unfinished run, and *notes* plus a note on its process. *alive* is None if unknown.
+
+    The report of a run whose process is still alive suggests pausing the run instead of resuming it.
+    """
+    if alive is None:
+        return report, [*notes, f"the run may still be active; only the workstation of {report.owner} can tell"]
+    if not alive:
+        return report, [*notes, "the pvefleet process of this run has exited"]
+    pause_hint, show_command = (
+        pvefleet_step("pause the run before its next step", f"{PROGRAM} run.pause {report.id}"),
+        f"{PROGRAM} run.show {report.id}",
+    )
+    return replace(report, advice=(pause_hint, suggest(show_command)), next_command=show_command), [
+        *notes,
+        "the run is still in progress",
+    ]
+
+
+def _note_report(fleet: Fleet, known: KnownRuns, message: str) -> RunNoteReport:
+    unreachable = tuple(name for name, _ in known.unread)
+    return RunNoteReport(
+        "", message, tuple(node.name for node in fleet.nodes if node.name not in unreachable), unreachable
+    )
+
+
+def pause_run(fleet: Fleet, run: str) -> RunNoteReport:
+    """Ask a run to stop before its next step. The request is written to every reachable node of the run."""
+    context = run_context_for(fleet)
+    if not run:
+        raise UsageError("a run ID is required", hint=LIST_RUNS)
+    known = find_run(context, journal_copies.read_runs(context), run)
+    if known.closed:
+        raise _already_closed_error(known)
+    run = known.header.id
+    nodes = [context.nodes[name] for name in known.header.nodes if name in context.nodes]
+    outcomes = context.on_nodes(
+        lambda node: run_script(node, guard.PAUSE, run, timeout=_PAUSE_TIMEOUT).exit, nodes, _PAUSE_TIMEOUT
+    )
+    notified = tuple(outcome.node for outcome in outcomes if outcome.value == 0)
+    return RunNoteReport(
+        run,
+        "pause requested; the run will stop before its next step",
+        notified,
+        tuple(outcome.node for outcome in outcomes if outcome.value != 0),
+    )
+
+
+def resume_run(fleet: Fleet, run: str, options: ChangeOptions, commands: ChildCommands | None = None) -> _Result:
+    """Resume a run from the end of its journal; by default, the newest open run.
+
+    Resuming a runbook run requires *commands*.
+    """
+    return _continue_run(fleet, run, options, RunState.DONE, commands=commands)
+
+
+def undo_run(fleet: Fleet, run: str, options: ChangeOptions) -> _Result:
+    """Undo the changes of a run; by default, of the newest open run."""
+    return _continue_run(fleet, run, options, RunState.UNDONE)
+
+
+def _newest_open_run(context: RunContext, known: KnownRuns, options: ChangeOptions) -> KnownRun | str:
+    """Return the newest open run, or the reason why there is none.
+
+    A run with a live process on this workstation is skipped. With ``--yes`` there must be only one candidate.
+    """
+    open_runs = [run for run in known.runs if not run.closed]
+    candidates = [run for run in open_runs if not journal_copies.is_active_locally(context.runs_dir, run.header.id)]
+    if not candidates:
+        return (
+            f"run {open_runs[0].header.id} is in progress, and no other run is open" if open_runs else "no run is open"
+        )
+    if options.yes:
+        if len(candidates) > 1:
+            raise UsageError(
+                f"{len(candidates)} runs are open",
+                hint=f"specify a run ID: {', '.join(run.header.id for run in candidates)}",
+            )
+        present_note(f"using the only open run, {candidates[0].header.id}")
+    return candidates[0]
+
+
+def clean_run(
+    fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = False, off: Sequence[str] = ()
+) -> _Result:
+    """Revert the temporary settings of a run, or release a lease that has no journal or is from another cluster.
+
+    Args:
+        run: the run ID, or empty for the open run. There is rarely more than one, because it locks the cluster.
+        ended: the run's process has certainly exited, so nodes that hold its lease may be unreachable.
+        off: the values of ``--off``, for lease holders that are down.
+    """
+    known = journal_copies.read_runs(run_context_for(fleet), run)
+    if not run:
+        open_ids = {known_run.header.id for known_run in known.runs if not known_run.closed} | {
+            claim.run for claim in known.leases
+        }
+        if len(open_ids) > 1:
+            raise UsageError(
+                f"{len(open_ids)} runs are open", hint=f"select a run with --run: {', '.join(sorted(open_ids))}"
+            )
+        if open_ids:
+            return clean_run(fleet, open_ids.pop(), options, off=off)
+        return _note_report(fleet, known, "no run is open")
+    if foreign_holders := [claim.node for claim in known.foreign_leases if claim.run == run]:
+        return release_lease(fleet, run, known, options, foreign_holders)
+    if not any(foreign.header.id == run for foreign in known.foreign_runs):
+        holders = [claim.node for claim in known.leases if claim.run == run]
+        if holders and all(known_run.closed for known_run in known.runs):
+            return release_lease(fleet, run, known, options, holders)
+    return _continue_run(fleet, run, options, RunState.CLEANED, ended=ended, off=off)
+
+
+def _continue_run(
+    fleet: Fleet,
+    run: str,
+    options: ChangeOptions,
+    goal: RunState,
+    *,
+    ended: bool = False,
+    off: Sequence[str] = (),
+    commands: ChildCommands | None = None,
+) -> _Result:
+    with progress(as_json=options.as_json, quiet=options.unattended) as on_event:
+        context = run_context_for(fleet, on_event)
+        known = journal_copies.read_runs(context)
+        selected = find_run(context, known, run) if run else _newest_open_run(context, known, options)
+        if isinstance(selected, str):
+            return _note_report(fleet, known, selected)
+        run = selected.header.id
+        failed = state(selected.entries) is RunState.PARTLY
+        if failed and goal is RunState.DONE:
+            return retry_run(fleet, selected, stored_procedure(selected), options)
+        if failed and goal is RunState.CLEANED:
+            return replace(_note_report(fleet, known, "the run is already closed and holds no lease"), run=run)
+        if failed:
+            _require_latest_change(selected, known)
+        elif selected.closed:
+            raise _already_closed_error(selected)
+        if selected.is_runbook:
+            return _continue_runbook(fleet, known, selected, options, goal, commands)
+        procedure = stored_procedure(selected)
+        if selected.judgement.match is ClusterMatch.NOT_KNOWN and not options.plan:
+            _confirm_run_belongs_to_cluster(fleet, selected, options)
+        hosts = procedure.special_hosts
+        optional_nodes = selected.header.nodes if ended else (*hosts.optional_for_undo, *hosts.switched_off)
+        down = [name for name in unreachable_holders(context, known, selected) if name not in optional_nodes]
+        if down and goal is RunState.CLEANED:
+            require_down(fleet, run, down, off)
+            optional_nodes = (*optional_nodes, *down)
+        if goal is RunState.CLEANED:
+            # An abort does not need the nodes that did not respond. An undo may have to wait until they return.
+            skipped = {name: unresponsive_node(name, reason) for name, reason in known.unread if name in optional_nodes}
+            fleet = replace(fleet, nodes=tuple(skipped.get(node.name, node) for node in fleet.nodes))
+        context = run_context_for(fleet, on_event, procedure=procedure, may_write=not options.plan)
+        holders = lease_holders(context, known, selected, optional_nodes=optional_nodes)
+        summary = stored_summary(selected, procedure)
+        pending = postponed_reverts(context, selected, procedure, down) if down or goal is RunState.CLEANED else []
+        if pending and any(held.run == run for held in known.leases):
+            if options.plan:
+                what = "the abort would release the lease, and keep the temporary settings for now"
+                return RunNoteReport(run, what, tuple(node.name for node in holders), ())
+            question = f"Release the lease of run {run} ({summary}) and keep its temporary settings for now?"
+            require_consent(question, yes=options.yes, environment=fleet.environment)
+            released = release_open_run(context, known, selected, holders, pending)
+            return with_rescue_next(released, context, selected.header.nodes, down, off)
+        procedure, risks = accept_late_risks(procedure, context, options.accept, selected.header)
+        review = runs.review(selected, procedure, context, goal)
+        plan = run_review.plan_of_review(selected, procedure, review)
+        if options.plan:
+            return run_review.with_command_to_apply(plan, run, goal)
+        run_review.obtain_consent(selected, plan, review, options, fleet.environment)
+        takeover = (selected, procedure, context, next_epoch(known, run, last_epoch(selected.entries)), holders)
+        if goal is RunState.DONE:
+            # The procedure's own confirmation text includes the statements.
+            if not plan.confirmation:
+                _confirm_still_off(run, procedure, [name for name, _ in known.unread], options, fleet)
+            collect_secrets(context, runs.lanes_of(selected.header, procedure))
+            report = runs.resume(*takeover, risks, review)
+        else:
+            report = (runs.undo if goal is RunState.UNDONE else runs.clean)(*takeover, review)
+        if goal is RunState.CLEANED or stopped_runs.has_held_up_rescue(selected.entries):
+            report = with_rescue_next(report, context, selected.header.nodes, down, off)
+        if selected.fired_timers:
+            # A resume may have armed a new timer, which clears the record of the old one.
+            for current in journal_copies.read_runs(context, run).runs:
+                report = with_fired_timers(report, runs.lanes_of(current.header, procedure), current.fired_timers)
+        if fleet.environment.interactive:
+            return report
+        return resumable_without_terminal(report, procedure.special_hosts.off_confirmation)
+
+
+def _continue_runbook(
+    fleet: Fleet,
+    known: KnownRuns,
+    found: KnownRun,
+    options: ChangeOptions,
+    goal: RunState,
+    commands: ChildCommands | None,
+) -> RunReport:
+    if goal is RunState.UNDONE:
+        raise Refused(
+            "cannot undo a runbook run: each change that it made is a separate run",
+            hint=pvefleet_step(
+                "run.list shows those runs. To abort the runbook run", f"{PROGRAM} run.clean --run {found.header.id}"
+            ),
+        )
+    if options.accept:
+        raise UsageError("--accept does not apply to a runbook run", hint="resume the run of the failed change instead")
+    if options.plan:
+        # Each change of a runbook shows its own plan when its step is reached.
+        return run_details(run_context_for(fleet), found)
+    if found.judgement.match is ClusterMatch.NOT_KNOWN:
+        _confirm_run_belongs_to_cluster(fleet, found, options)
+    if goal is RunState.CLEANED:
+        report: RunReport = call_feature("close_runbook", fleet, known, found, options)
+    else:
+        report = call_feature("resume_runbook", fleet, known, found, options, commands)
+    return report
+
+
+def _require_latest_change(failed: KnownRun, known: KnownRuns) -> None:
+    """Refuse to undo a closed run if a later run has acted, because the undo could overwrite that change."""
+    for later in known.runs:
+        is_later = later is not failed and later.header.started >= failed.header.started
+        if is_later and not later.is_runbook and step_history(later.entries).acted:
+            raise Refused(
+                f"cannot undo run {failed.header.id}: run {later.header.id} has changed the cluster since",
+                hint=suggest(f"{PROGRAM} run.show {failed.header.id}"),
+            )
+
+
+def _already_closed_error(run: KnownRun) -> Refused:
+    """Return the error for an action on a closed run."""
+    state_text = state(run.entries).words
+    return Refused(
+        f"run {run.header.id} is already closed ({state_text})", hint=suggest(f"{PROGRAM} run.show {run.header.id}")
+    )
+
+
+def _confirm_run_belongs_to_cluster(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
+    """Ask the operator to confirm that a run belongs to this cluster, if its journal does not prove it.
+
+    The copies of the journal record the answer.
+    """
+    header = found.header
+    question = (
+        f"Run {header.id} was started by {header.owner} at {header.started} on {', '.join(header.nodes)} in a cluster "
+        f"named {header.cluster}, but {found.judgement.reason}. Does the run belong to this cluster?"
+    )
+    require_consent(question, yes=options.yes, environment=fleet.environment)
+
+
+def _confirm_still_off(
+    run: str, procedure: Procedure[Any], unreachable: Sequence[str], options: ChangeOptions, fleet: Fleet
+) -> None:
+    """Ask the operator to confirm again that the nodes are off, unless a rescue has a statement that still stands."""
+    statements, entries = procedure.special_hosts.statements, fleet.inventory.nodes if fleet.inventory else ()
+    other_clusters = read_other_clusters(
+        fleet, sorted({entry.cluster for entry in entries if entry.name in statements})
+    )
+    silent = {*unreachable, *(node.name for facts in other_clusters for node in facts.nodes if not node.responded)}
+    if silent & statements.keys() and procedure.with_statements(()) is not None:
+        nodes = tuple(unresponsive_node(node.name, "") if node.name in silent else node for node in fleet.nodes)
+        facts = replace(fleet, nodes=nodes).facts(EVIDENCE)
+        for node, standing in read_standing_statements(fleet, facts, sorted(silent & statements.keys())).items():
+            silent.remove(node)
+            present_note(standing.description)
+    stated = ", ".join(statement.text for node, statement in statements.items() if node in silent)
+    if not stated:
+        return
+    purpose = "state that the unreachable nodes are still powered off"
+    try:
+        require_confirmation_text(stated, purpose, confirm=options.confirm, environment=fleet.environment)
+    except Refused as refused:
+        if fleet.environment.interactive:
+            raise
+        names = ", ".join(node for node in statements if node in silent)
+        raise Refused(
+            f"refused, no changes were made: the run assumes that these unreachable nodes are still off: {names}",
+            hint=pvefleet_step(
+                "verify on site that they are still powered off, then run",
+                f"{PROGRAM} run.resume {run} --confirm {shlex.quote(stated)} --yes",
+            ),
+        ) from refused
+
+
+def left_nothing_behind(known: KnownRun) -> bool:
+    """Check that a run left no half-done step and no temporary setting. False if this version cannot tell."""
+    lanes = stored_lanes(known)
+    return lanes is not None and run_report.leaves_nothing(known.entries, lanes)
+
+
+def _row(known: KnownRun) -> RunRow:
+    header, ended, lanes = known.header, step_history(known.entries).ended, stored_lanes(known)
+    steps: tuple[int, int | None] = len(ended), None
+    not_reverted, summary = 0, ""
+    if known.is_runbook:
+        with contextlib.suppress(NotUnderstood):
+            report: RunReport = call_feature("report_runbook", known)
+            summary, steps = report.summary, (sum(step.phase in PASSED for step in report.steps), len(report.steps))
+    elif lanes is not None:
+        summary = stored_summary(known, stored_procedure(known))
+        visible_steps = run_report.reported_steps(lanes, known.entries)
+        steps = sum(step.id in ended for step in visible_steps), len(visible_steps)
+        left = run_report.unreverted_settings(known.entries, lanes)
+        not_reverted = len(without_fired_timers(left, lanes, known.fired_timers))
+    run_state = state(known.entries)
+    not_undone = len(run_report.steps_not_undone(known.entries, lanes or ())) if run_state is RunState.UNDONE else 0
+    return RunRow(
+        header.id, header.procedure, run_state, header.owner, header.started, steps, not_reverted, summary, not_undone
+    )
+
+
+def find_run(context: RunContext, known: KnownRuns, run: str) -> KnownRun:
+    """Return the run whose ID is *run* or starts with *run*."""
+    matches = _matching_runs(run, known.runs)
+    if not matches and len(foreign := _matching_runs(run, known.foreign_runs)) == 1:
+        raise _foreign_run_error(foreign[0], known)
+    if len(matches) != 1:
+        cluster = context.cluster or "this host"
+        subject = f"{len(matches)} run IDs of {cluster} start" if matches else f"no run ID of {cluster} starts"
+        unread = "; ".join(reason for _, reason in known.unread)
+        raise UsageError(f"{subject} with {run}", hint=(not matches and unread) or LIST_RUNS)
+    return matches[0]
+
+
+def _matching_runs(run: str, known: Sequence[KnownRun]) -> list[KnownRun]:
+    """Return the run with the ID *run*, or else all runs whose ID starts with *run*."""
+    return [candidate for candidate in known if candidate.header.id == run] or [
+        candidate for candidate in known if candidate.header.id.startswith(run)
+    ]
+
+
+def _foreign_run_error(foreign_run: KnownRun, known: KnownRuns) -> Refused:
+    header = foreign_run.header
+    run = f"run {header.id} ({header.procedure}, started by {header.owner} at {header.started})"
+    if nodes := sorted(lease.node for lease in known.foreign_leases if lease.run == header.id):
+        hint: Hint = pvefleet_step(
+            f"release only its lease on {', '.join(nodes)}", f"{PROGRAM} run.clean --run {header.id}"
+        )
+    elif holders := sorted(lease.node for lease in known.leases if lease.run == header.id):
+        hint = f"{holders[0]} is in that cluster and holds the run's lease; use run.show {header.id} on that node"
+    else:
+        hint = "set PVEFLEET_HOSTS to the hosts.toml of that cluster"
+    return Refused(f"{run} is from another cluster: {foreign_run.judgement.reason}", hint=hint)
+
+
+def accept_late_risks(
+    procedure: Procedure[Any], context: RunContext, values: Sequence[str], header: Header | None = None
+) -> tuple[Procedure[Any], tuple[TakenRisk, ...]]:
+    """Return *procedure* with the risks that the ``--accept`` *values* cover, and those risks.
+
+    With the run's *header*, they may also cover the guest starts that follow if a step gives quorum.
+
+    Raises:
+        UsageError: a value is invalid, or covers no finding that blocks the run now.
+    """
+    if not values:
+        return procedure, ()
+    accepts = parse_accepts(values)
+    findings = list(procedure.late_findings(context.observe(procedure.reads)))
+    lanes = runs.lanes_of(header, procedure) if header else ()
+    for gain in dict.fromkeys(step.gives_quorum for step in actions_of(lanes) if step.gives_quorum):
+        findings += gain.findings(quorum_gains.observe_for(gain, context.observe))
+    assessment = assess_risks(findings, accepts)
+    require_valid_accepts(assessment)
+    known = getattr(procedure, "accepted", ())
+    new = {key: risk for risk in assessment.accepted if (key := f"{risk.code}:{risk.subject}") not in known}
+    if new and hasattr(procedure, "accepted"):
+        procedure = replace(procedure, accepted=tuple(sorted((*known, *new))))  # type: ignore[type-var]
+    return procedure, tuple(new.values())

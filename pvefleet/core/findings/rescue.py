@@ -1,0 +1,54 @@
+"""The commands of a rescue, and the finding about its end. :mod:`.guests.rescue` chooses between them."""
+
+from __future__ import annotations
+
+from shlex import quote
+
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.findings.kind import Kind
+from pvefleet.core.program import with_program_name
+
+FAIL_OVER = pvefleet_step(
+    "fail over its guests", "pvefleet guest.failover {subject}", condition="If {subject} stays down"
+)
+SALVAGE = pvefleet_step("Save the unreplicated data on {subject}", "pvefleet guest.salvage {subject}")
+FAIL_BACK = pvefleet_step("Move the guests back to {subject}", "pvefleet guest.failback {subject}")
+DISCARD_FAILBACK = pvefleet_step(
+    "discard the failback", "pvefleet guest.failback {subject} --discard", condition="To leave them where they are"
+)
+
+FAILBACK_PENDING = Kind(
+    "FOV-W-0040",
+    "guests have not been failed back",
+    "The guests left this node when it failed, and the node is a member again. A failback migrates them to the node, "
+    "after a replication if they have a job. If the node has unreplicated data, or the old disks of a guest that was "
+    "restored from a backup, salvage that data first.",
+    SALVAGE,
+    FAIL_BACK,
+    DISCARD_FAILBACK,
+    acceptable=True,
+)
+
+RECOVERED_BY_HA = Kind(
+    "FOV-I-0041",
+    "HA has recovered guests from a node that is back",
+    "The guests are on shared storage, so the node has no data of its own, and they can stay where they are. HA does "
+    "not move them back, because no rule prefers the node or their failback is off. This note ends six hours after the "
+    "node's boot.",
+    FAIL_BACK,
+)
+
+
+def failover_command(node: str) -> str:
+    """Return the command that starts the guests of the dead *node* elsewhere. It shows its plan before it asks."""
+    return with_program_name(FAIL_OVER.command).format(subject=quote(node))
+
+
+def salvage_command(node: str) -> str:
+    """Return the command that saves the unreplicated data on *node*."""
+    return with_program_name(SALVAGE.command).format(subject=quote(node))
+
+
+def failback_command(node: str) -> str:
+    """Return the command that moves the guests of *node* back."""
+    return with_program_name(FAIL_BACK.command).format(subject=quote(node))

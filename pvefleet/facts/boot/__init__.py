@@ -1,1 +1,0 @@
-"""What a node needs for its next boot: kernels, boot loader, NIC names and mounts."""

@@ -1,0 +1,122 @@
+"""Describe a change or a difference in one sentence, with the lines that show the former value."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import dataclass
+
+from pvefleet.core.node_runtime.allow_list.lines import SHOWN_PLACEHOLDER
+from pvefleet.facts.changes.items import ItemKind, Key, Value
+from pvefleet.features.changes.differences import Change, Difference, changed_lines
+
+_LABELS = {
+    ItemKind.GUEST: "configuration of guest {}",
+    ItemKind.PACKAGE: "package {}",
+    ItemKind.UNIT: "unit {}",
+    ItemKind.KERNEL: "kernel {}",
+    ItemKind.MOUNT: "mount {}",
+    ItemKind.INTERFACE: "interface {}",
+}
+_ABSENT = {
+    ItemKind.PACKAGE: "not installed",
+    ItemKind.PACKAGE_FILE: "as packaged",
+    ItemKind.UNIT: "disabled",
+    ItemKind.MOUNT: "not mounted",
+}
+"""The kinds whose value fits on one line, with the text for an item that has no value."""
+
+
+@dataclass(frozen=True, slots=True)
+class Description:
+    """A change or a difference, for people.
+
+    Attributes:
+        item, summary: what has changed, and how.
+        lines: the former or usual lines start with ``-``.
+        command: shows the item on its node, if its content or a part of it is withheld.
+    """
+
+    item: str
+    summary: str
+    lines: tuple[str, ...] = ()
+    command: str = ""
+
+
+def describe(suspect: Change | Difference, *, with_headings: bool = False) -> Description:
+    """Return the description, which has no checksum and no secret. See :func:`changed_lines` for *with_headings*."""
+    if isinstance(suspect, Change):
+        return _describe_change(suspect, with_headings)
+    key, usual, value, others = suspect.key, suspect.usual, suspect.value, ", ".join(suspect.siblings)
+    if key.kind in _ABSENT:
+        return Description(_label(key), f"{_one_line(key, value)}, but {_one_line(key, usual)} on {others}")
+    if usual is None or value is None:
+        summary = f"missing, but exists on {others}" if usual else f"does not exist on {others}"
+    elif usual.access != value.access:
+        summary = f"{value.access}, but {usual.access} on {others}"
+        if usual.checksum == value.checksum:
+            return Description(_label(key), summary)
+        summary += "; the content also differs"
+    else:
+        summary = f"differs from {others}"
+    lines = _lines(usual, value, with_headings)
+    if not lines and usual and value and None not in (usual.size, value.size) and usual.size != value.size:
+        summary += f" ({value.size} bytes instead of {usual.size})"
+    return Description(_label(key), summary, lines, _command(key, value, lines))
+
+
+def _describe_change(change: Change, with_headings: bool) -> Description:
+    key, before, after = change.transition.key, change.transition.before, change.transition.after
+    if not change.transition.origin:
+        if key.kind in _ABSENT:
+            return Description(_label(key), _one_line(key, after))
+        return Description(_label(key), "modified; the former value is unknown", command=_command(key, after, ()))
+    if key.kind in _ABSENT:
+        return Description(_label(key), f"{_one_line(key, before)} -> {_one_line(key, after)}")
+    lines = _lines(before, after, with_headings)
+    if before is None or after is None:
+        summary = "deleted" if before else "created"
+        if after and not lines and after.size is not None:
+            summary += f", {after.size} bytes"
+        return Description(_label(key), summary, lines, _command(key, after, lines))
+    parts, command = [], ""
+    if before.checksum != after.checksum:
+        parts.append("changed" if lines else f"changed{_sizes(before, after)}")
+        command = _command(key, after, lines)
+    if before.access and after.access and before.access != after.access:
+        parts.append(f"{before.access} -> {after.access}")
+    return Description(_label(key), ", ".join(parts), lines, command)
+
+
+def _sizes(before: Value, after: Value) -> str:
+    if before.size is None or after.size is None:
+        return ""
+    if before.size == after.size:
+        return f", still {after.size} bytes"
+    return f", {before.size} -> {after.size} bytes"
+
+
+def _command(key: Key, value: Value | None, lines: tuple[str, ...]) -> str:
+    """Return the command that shows the present *value*, unless there is none or *lines* show the whole change."""
+    if value is None or (value.lines is not None and not any(SHOWN_PLACEHOLDER in line for line in lines)):
+        return ""
+    if key.kind is ItemKind.GUEST:
+        return f"cat /etc/pve/nodes/*/*/{key.name}.conf"
+    if key.kind is ItemKind.KERNEL:
+        return "cat /proc/cmdline"
+    if value.size is None:
+        return ""  # It is a directory, a link or a special file.
+    return shlex.join(("cat", "-v", key.name))  # A binary file must not garble the terminal.
+
+
+def _label(key: Key) -> str:
+    return _LABELS.get(key.kind, "{}").format(key.name.removesuffix(" mask") if key.kind is ItemKind.UNIT else key.name)
+
+
+def _one_line(key: Key, value: Value | None) -> str:
+    if value is None:
+        return "not masked" if key.name.endswith(" mask") else _ABSENT[key.kind]
+    return ", ".join(line[1:] for line in changed_lines(None, value))
+
+
+def _lines(before: Value | None, after: Value | None, with_headings: bool) -> tuple[str, ...]:
+    return tuple(line.replace("\t", "  ") for line in changed_lines(before, after, with_headings=with_headings))

@@ -1,0 +1,143 @@
+"""Keep stopped HA guests off while a cluster boots after ``cluster.shutdown``.
+
+While HA ignores its resources, a node starts every guest that has ``onboot: 1``, even one whose HA state is
+``disabled``. So the shutdown clears that option, and ``cluster.start`` restores it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from pvefleet.core.formatting import listed
+from pvefleet.engine.commands import Command
+from pvefleet.engine.reports.runs import GuestMove
+from pvefleet.engine.steps import ActionStep, Revert
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.features.cluster_power.startup_order import ClusterGuest
+from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.features.ha.resource_steps import DISABLED, STOPPED
+from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.features.maintenance.guest_verdicts import OFF
+from pvefleet.model import cluster_health
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.verdict import MET, Verdict, unmet
+
+_COMMAND_TIMEOUT = 30.0
+_BOOT_TIMEOUT = 900
+# A node that is still booting may not have selected the guests to start yet.
+_RESTORE = f"""\
+timeout {_BOOT_TIMEOUT} systemctl is-system-running --wait >/dev/null 2>&1
+exec "$1" set "$2" --onboot 1
+"""
+
+
+def starts_with_node(guest: Guest) -> bool:
+    """Check that the guest's configuration was read and asks for a start at boot."""
+    return guest.conf is not None and guest.conf.get("onboot") == "1" and not guest.is_template
+
+
+def guests_to_keep_off(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+    """Return the stopped HA guests whose ``onboot`` option can be cleared."""
+    return tuple(
+        ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
+        for guest in _would_start(facts)
+        if not _obstacle(facts, guest)
+    )
+
+
+def plan_rows(facts: ClusterFacts) -> Iterator[GuestMove]:
+    """Yield a plan row for each stopped HA guest that would start with its node."""
+    for guest in _would_start(facts):
+        if obstacle := _obstacle(facts, guest):
+            how = "may start"
+            why = f"HA keeps the guest stopped, but it may start when {guest.node} boots: {obstacle}"
+        elif guest.state is GuestState.RUNNING:
+            continue
+        else:
+            how, why = (
+                OFF,
+                "onboot is cleared until cluster.start, so that the guest does not start while HA is disarmed",
+            )
+        yield GuestMove(guest.vmid, guest.name or "", guest.node, "", None, None, False, why, (), how=how)
+
+
+def _would_start(facts: ClusterFacts) -> Iterator[Guest]:
+    resources = build_ha_model(facts).resources.or_else({})
+    for guest in guest_inventory(facts).guests:
+        resource = resources.get(sid_of(guest))
+        if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or starts_with_node(guest)):
+            yield guest
+
+
+def _obstacle(facts: ClusterFacts, guest: Guest) -> str:
+    """Return why ``onboot`` cannot be cleared. None of these reasons may block an emergency shutdown."""
+    if guest.conf is None:
+        return "the guest's configuration could not be read"
+    if guest.lock:
+        return f"onboot cannot be cleared because the guest is locked ({guest.lock})"
+    return cluster_health.is_pmxcfs_writable(facts, node=guest.node).why
+
+
+def clear_step(guests: Sequence[ClusterGuest]) -> ActionStep:
+    """Return the step that clears ``onboot``. Its undo restores the option."""
+    commands = tuple(
+        Command(guest.node, (PROGRAMS[guest.type], "set", str(guest.vmid), "--onboot", "0"), _COMMAND_TIMEOUT)
+        for guest in guests
+    )
+    return _step("onboot/clear", "clear", guests, commands, onboot=False, revert=Revert.on_abort(restore_step(guests)))
+
+
+def restore_step(guests: Sequence[ClusterGuest]) -> ActionStep:
+    """Return the step that sets ``onboot: 1`` again, once each guest's node has finished booting."""
+    commands = tuple(
+        Command(
+            guest.node,
+            ("/bin/sh", "-c", _RESTORE, "pvefleet-onboot", PROGRAMS[guest.type], str(guest.vmid)),
+            _BOOT_TIMEOUT + _COMMAND_TIMEOUT,
+            note=f"{PROGRAMS[guest.type]} set {guest.vmid} --onboot 1",
+        )
+        for guest in guests
+    )
+    return _step("onboot/restore", "restore", guests, commands, onboot=True, atomic=True)
+
+
+def _step(
+    id: str,
+    verb: str,
+    guests: Sequence[ClusterGuest],
+    commands: tuple[Command, ...],
+    *,
+    onboot: bool,
+    revert: Revert | None = None,
+    atomic: bool = False,
+) -> ActionStep:
+    names = [f"{TYPE_LABELS[guest.type]} {guest.vmid}" for guest in guests]
+    return ActionStep(
+        id=id,
+        title=f"{verb} onboot of {listed(names)}, which HA keeps stopped",
+        reads=frozenset({GUEST_CONFIGS}),
+        gate=(),
+        parallel=True,
+        continues_after_failure=True,
+        act=commands,
+        done=(partial(_has_onboot, vmids=tuple(guest.vmid for guest in guests), onboot=onboot),),
+        timeout=_COMMAND_TIMEOUT,
+        revert=revert,
+        atomic=atomic,
+    )
+
+
+def _has_onboot(facts: ClusterFacts, *, vmids: Sequence[int], onboot: bool) -> Verdict:
+    guests = guests_by_vmid(facts)
+    for vmid in vmids:
+        guest = guests.get(vmid)
+        if guest is None or guest.conf is None:
+            return unmet(f"the configuration of guest {vmid} could not be read")
+        if starts_with_node(guest) != onboot:
+            return unmet(f"guest {vmid} does not have onboot: {int(onboot)}")
+    return MET

@@ -1,0 +1,50 @@
+"""Decide from the black box what was running on a node that was already offline when the cluster was shut down."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from pvefleet.core.advice import suggest
+from pvefleet.core.errors import Refused
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import ProblemKind
+from pvefleet.features.cluster_power.startup_order import ClusterGuest
+from pvefleet.features.guest_power import was_running
+from pvefleet.features.guests.selector import ALL_GUESTS
+from pvefleet.features.guests.startup import startup_of
+from pvefleet.model.guests.inventory import guest_inventory
+
+READS = was_running.SECTIONS
+_MAX_RECORD_AGE = 3600.0
+"""Seconds before the shutdown. The guests of a node that has been offline for longer may have been replaced."""
+
+
+def running_before(
+    facts: ClusterFacts, nodes: Collection[str], shutdown_at: float
+) -> tuple[tuple[ClusterGuest, ...], tuple[str, ...]]:
+    """Return the guests that were running on *nodes* and are not now, and the nodes for which that is unknown."""
+    if not nodes or not facts.responding_nodes:
+        return (), ()
+    inventory, vmids, unknown = guest_inventory(facts), set[int](), []
+    if not inventory.known:
+        raise Refused("the guest list could not be read", hint=suggest(f"{PROGRAM} cluster.status"))
+    for node in facts.responding_nodes:
+        if ProblemKind.TIMED_OUT in (node[BOOT_RECORDS].kind, node[TASK_HISTORY].kind):
+            raise Refused(f"reading the black box or the task history timed out on {node.name}", hint="try again")
+    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none), default=0.0)
+    owners = {guest.node for guest in inventory.guests}
+    for name in (node.name for node in facts.nodes if node.name in nodes and node.name in owners):
+        choice = was_running.choose_guests(facts, ALL_GUESTS, (name,))
+        is_outdated = any(now - age < shutdown_at - _MAX_RECORD_AGE for age in choice.ages.values())
+        if choice.unknown or choice.by_onboot or is_outdated:
+            unknown.append(name)
+        else:
+            vmids.update(choice.vmids)
+    guests = tuple(
+        ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
+        for guest in inventory.guests
+        if guest.vmid in vmids
+    )
+    return guests, tuple(unknown)

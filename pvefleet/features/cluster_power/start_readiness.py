@@ -1,0 +1,56 @@
+"""Decide whether the agent may start the cluster now, must wait, or must leave the start to the operator."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+
+from pvefleet.core.task_traits import traits_of
+from pvefleet.engine.journal import step_history
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import STORAGES
+from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
+from pvefleet.features.cluster_power import cluster_checks, missed_shutdown, start_cluster
+from pvefleet.features.cluster_power.provider_order import with_provider_levels
+from pvefleet.features.cluster_power.start_cluster import StartCluster
+from pvefleet.features.guests.placement.fit import Doubt
+from pvefleet.features.guests.placement.node_fit import needs_of
+from pvefleet.features.maintenance import ceph_steps
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
+
+READS = start_cluster.READS | {STORAGES, SEPARATE_STORAGES, REPLICATION, *missed_shutdown.READS}
+
+
+def is_ready(facts: ClusterFacts, start: StartCluster) -> Verdict:
+    """Check that all nodes, quorum, Ceph and the storages of the guests are back, unless a guest provides them."""
+    guests = with_provider_levels(facts, start.ran or ())
+    provided = {name for guest in guests for name in guest.serves}
+    storages = partial(_are_storages_active, vmids={guest.vmid for guest in guests}, provided=provided)
+    return first_unmet((cluster_checks.cluster_has_formed, *ceph_steps.node_return_checks(start.ceph), storages), facts)
+
+
+def _are_storages_active(facts: ClusterFacts, *, vmids: set[int], provided: set[str]) -> Verdict:
+    inventory = guest_inventory(facts)
+    if not inventory.known:
+        return unmet("the guest list could not be read")
+    storages = {node.name: node[STORAGES].storages.or_none for node in facts.responding_nodes}
+    for guest in (guest for guest in inventory.guests if guest.vmid in vmids):
+        needs, found = needs_of(facts, guest), storages.get(guest.node)
+        if isinstance(needs, Doubt) or found is None:
+            return unmet(f"the storages of guest {guest.vmid} on {guest.node} could not be read")
+        if missing := needs.storages - provided - {storage.name for storage in found if storage.status == "active"}:
+            return unmet(f"storage {min(missing)} is not active on {guest.node}")
+    return MET
+
+
+def has_operator_acted(known: Iterable[KnownRun], shutdown: str) -> bool:
+    """Return whether an operator has made a change with pvefleet since the run *shutdown*."""
+    return any(
+        run.header.id > shutdown
+        and not (run.header.procedure == StartCluster.name or traits_of(run.header.procedure).scheduled)
+        and step_history(run.entries).acted
+        for run in known
+    )

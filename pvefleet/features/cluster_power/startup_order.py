@@ -1,0 +1,73 @@
+"""The guests of a cluster shutdown or start, and their groups in startup order."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from pvefleet.features.guests.startup import Position, Startup, Wave, start_waves, stop_waves
+from pvefleet.features.ha.resource_steps import HaSettings
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterGuest:
+    """A guest that is running before the cluster shutdown.
+
+    Attributes:
+        ha: its HA settings, or None for a non-HA guest.
+        provider_level: above 0 if the guest provides a storage or the QDevice. A higher level starts earlier,
+            whatever the startup order. Always 0 in the runs of older releases.
+        serves: the storages that the guest provides for the disks of running guests.
+        identity: tells the guest from a later one with its VMID. Empty after an emergency shutdown, and in the runs
+            of older releases.
+    """
+
+    vmid: int
+    type: str
+    node: str
+    name: str = ""
+    startup: Startup = field(default_factory=Startup)
+    ha: HaSettings | None = None
+    provider_level: int = field(default=0, compare=False)
+    serves: tuple[str, ...] = field(default=(), compare=False)
+    identity: Mapping[str, str] = field(default_factory=dict, compare=False)
+
+
+StartGroup = Wave[ClusterGuest]
+
+
+def start_groups(guests: Sequence[ClusterGuest]) -> tuple[StartGroup, ...]:
+    """Return the guests in the order in which they are started."""
+    return tuple(group for level in _levels(guests)[::-1] for group in start_waves(level, _position))
+
+
+def shutdown_groups(guests: Sequence[ClusterGuest]) -> tuple[StartGroup, ...]:
+    """Return the guests in the order in which they are shut down."""
+    return tuple(group for level in _levels(guests) for group in stop_waves(level, _position))
+
+
+def provider_level(group: StartGroup) -> int:
+    """Return the level that all guests of the group have."""
+    return group.guests[0].provider_level
+
+
+def group_name(group: StartGroup) -> str:
+    """Return the group's name in step IDs."""
+    name, level = group.name("without"), provider_level(group)
+    return f"provider{level}-{name}" if level else name
+
+
+def describe_order(group: StartGroup) -> str:
+    """Return the group's description in a plan, which follows the number of guests."""
+    if provider_level(group):
+        return "providing a storage or the QDevice"
+    return "without a startup order" if group.order is None else f"with startup order {group.order}"
+
+
+def _levels(guests: Sequence[ClusterGuest]) -> list[list[ClusterGuest]]:
+    levels = sorted({guest.provider_level for guest in guests})
+    return [[guest for guest in guests if guest.provider_level == level] for level in levels]
+
+
+def _position(guest: ClusterGuest) -> Position:
+    return Position(guest.vmid, guest.node, guest.startup.order, guest.startup.up)

@@ -1,0 +1,99 @@
+"""Decide which guests ``cluster.start`` is responsible for, and why it leaves some of them out."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.owed_starts import OwedStart
+from pvefleet.facts.runs.last_shutdown import StartState
+from pvefleet.features.cluster_power import autostart
+from pvefleet.features.cluster_power.startup_order import ClusterGuest
+from pvefleet.features.guests import owed, start_checks
+from pvefleet.features.guests.backup.other_site import site_held_for
+from pvefleet.features.guests.startup import startup_of
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.identity import identity_of, is_another_guest
+from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.runs.last_shutdown import marker_of
+
+
+@dataclass(frozen=True, slots=True)
+class LeftOut:
+    """Why a guest is not started. If it *stays_owed*, the status reports the guest until it has run.
+
+    *code* is that of the finding which forbids the start, if there is one.
+    """
+
+    reason: str
+    stays_owed: bool = False
+    code: str = ""
+
+
+def wanted_guests(facts: ClusterFacts, ran: Sequence[ClusterGuest] | None) -> tuple[ClusterGuest, ...]:
+    """Return the guests that *ran* before or, if that is unknown, have ``onboot: 1``; and those still owed a start."""
+    if ran is None:
+        ran = [_cluster_guest(guest) for guest in guest_inventory(facts).guests if autostart.starts_with_node(guest)]
+    wanted = {guest.vmid: guest for guest in ran if not site_held_for(facts, guest.vmid)}
+    guests = guests_by_vmid(facts)
+    for vmid, debt in owed.owed_guests(facts).or_else({}).items():
+        if isinstance(debt, OwedStart) and vmid in guests:
+            wanted[vmid] = replace(wanted.get(vmid) or _cluster_guest(guests[vmid]), node=guests[vmid].node)
+    return tuple(wanted.values())
+
+
+def left_out_guests(
+    facts: ClusterFacts,
+    wanted: Sequence[ClusterGuest],
+    *,
+    boots: Mapping[str, str] | None,
+    excluded_nodes: Collection[str],
+    managed: Collection[int],
+    accepted: Collection[str],
+) -> Mapping[int, LeftOut]:
+    """Return the guests that the run does not start, by VMID.
+
+    Args:
+        boots: each node's boot ID before the shutdown; None if no shutdown is recorded.
+        excluded_nodes: the unreachable nodes that the operator has accepted to leave out.
+        managed: the guests that HA starts, on whichever node.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
+    """
+    guests, left_out = guests_by_vmid(facts), {}
+    stopped = () if boots is None else owed.stopped_after_start(facts, _marker_times(facts, boots))
+    for guest in wanted:
+        now = guests.get(guest.vmid)
+        if now is None:
+            left_out[guest.vmid] = LeftOut("the guest no longer exists")
+        elif now.conf and is_another_guest(guest.identity, identity_of(now.type, now.conf)):
+            left_out[guest.vmid] = LeftOut("another guest has this VMID now")
+        elif guest.vmid in stopped and now.state is not GuestState.RUNNING:
+            left_out[guest.vmid] = LeftOut("the guest was started and stopped again since the boot")
+        elif now.node in excluded_nodes:
+            left_out[guest.vmid] = LeftOut(f"{now.node} was unreachable", stays_owed=True)
+        elif now.node != guest.node and guest.vmid not in managed:
+            reason = f"the guest was moved to {now.node} after the shutdown"
+            left_out[guest.vmid] = LeftOut(reason, stays_owed=now.state is not GuestState.RUNNING)
+    for finding in start_checks.data_findings(facts, [guest.vmid for guest in wanted if guest.vmid not in left_out]):
+        if f"{finding.code}:{finding.subject}" not in accepted:
+            left_out[int(finding.subject)] = LeftOut(finding.message, stays_owed=True, code=finding.code)
+    return left_out
+
+
+def _marker_times(facts: ClusterFacts, boots: Mapping[str, str]) -> Mapping[str, float]:
+    """Return when the shutdown began by each node's clock, so that the shutdown's own tasks do not count."""
+    times: dict[str, float] = {}
+    for node in facts.responding_nodes:
+        machine, marker = node.machine.or_none, marker_of(node)
+        has_rebooted = machine is not None and boots.get(node.name, machine.boot_id) != machine.boot_id
+        # Each attempt at the start renews the marker. After a reboot, the boot time is enough.
+        if marker and not (has_rebooted and marker.state is StartState.STARTING):
+            times[node.name] = marker.written
+        elif machine and not has_rebooted:
+            times[node.name] = machine.clock
+    return times
+
+
+def _cluster_guest(guest: Guest) -> ClusterGuest:
+    return ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))

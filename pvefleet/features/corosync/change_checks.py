@@ -1,0 +1,199 @@
+"""Findings and gates that all changes of corosync.conf share."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.changes import OTHER_ROLLBACK_PENDING
+from pvefleet.core.findings.kind import Kind
+from pvefleet.core.findings.totem import RELOAD_ACROSS_VERSIONS
+from pvefleet.core.versions import node_with_oldest_version, version_numbers
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.features.corosync.sources.fallback import FALLBACK, FallbackFacts
+from pvefleet.model import cluster_health
+from pvefleet.model.membership import membership
+from pvefleet.model.network.links import link_rows
+from pvefleet.model.verdict import MET, Verdict, unmet
+
+_LINK_TIMER_FIX_VERSION = (3, 1, 10)
+"""The first corosync version that adjusts the link timers to a new token timeout in the same reload."""
+
+
+def rollback_states(facts: ClusterFacts) -> dict[str, FallbackFacts | None]:
+    """Return the state of the rollback timer on each node; None if it could not be read."""
+    return {node.name: node[FALLBACK].or_none for node in facts.nodes}
+
+
+def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each node on which the rollback of another change is still armed or running."""
+    for name, state in rollback_states(facts).items():
+        if state is not None and (state.armed or state.is_running):
+            when = (
+                f"its timer fires in {state.seconds_left:.0f} s"
+                if state.seconds_left is not None
+                else "the rollback is running"
+            )
+            message = f"{name} has a pending automatic rollback of corosync.conf version {state.version}: {when}"
+            yield OTHER_ROLLBACK_PENDING.finding(name, message)
+
+
+def corosync_versions(facts: ClusterFacts) -> dict[str, str]:
+    """Return the corosync version of each node on which it could be read. *facts* must include HEALTH."""
+    by_node = {node.name: node[HEALTH].corosync_version.or_none for node in facts.responding_nodes if node.has(HEALTH)}
+    return {name: version for name, version in by_node.items() if version}
+
+
+def needs_second_reload(by_node: Mapping[str, str]) -> bool:
+    """Return whether any node's corosync version adjusts the link timers one reload late. True if none is known."""
+    return not by_node or any(version_numbers(version) < _LINK_TIMER_FIX_VERSION for version in by_node.values())
+
+
+def version_findings(cluster: str, by_node: Mapping[str, str]) -> Iterator[Finding]:
+    """Yield a finding if the nodes run different corosync versions, which makes a cluster-wide reload unsupported."""
+    if len(set(by_node.values())) > 1:
+        evidence = [f"{name} {version}" for name, version in by_node.items()]
+        message = "the nodes run different versions of corosync"
+        yield RELOAD_ACROSS_VERSIONS.finding(cluster, message, evidence, node=node_with_oldest_version(by_node))
+
+
+def watchdog_findings(facts: ClusterFacts, kind: Kind) -> Iterator[Finding]:
+    """Yield a finding for each node whose watchdog is armed or unknown, unless HA is disarmed on all nodes."""
+    if not cluster_health.is_ha_disarmed(facts).met:
+        for name in cluster_health.armed_nodes(facts):
+            yield kind.finding(name, cluster_health.describe_watchdog(facts, name))
+
+
+def staged_or_written(facts: ClusterFacts, *, later: Sequence[str]) -> Verdict:
+    """Check that every node has staged the first SHA-256 digest in *later*, or that one of them is already written."""
+    if conf_is_written(facts, digests=later).met:
+        return MET
+    for name, state in rollback_states(facts).items():
+        if state is None:
+            return unmet(f"could not determine whether the new corosync.conf is staged on {name}")
+        if state.new != later[0]:
+            return unmet(f"the new corosync.conf is not staged on {name}")
+    return MET
+
+
+def staged_conf_is_valid(facts: ClusterFacts) -> Verdict:
+    """Check that corosync on every node has validated the staged configuration."""
+    for name, state in rollback_states(facts).items():
+        if state is None or not state.test:
+            return unmet(f"the new corosync.conf has not been validated on {name}")
+        if state.test != "ok":
+            return unmet(f"corosync on {name} would reject the new configuration: {state.test}")
+    return MET
+
+
+def armed_or_written(facts: ClusterFacts, *, version: int, seconds: float, later: Sequence[str]) -> Verdict:
+    """Check that :func:`rollback_is_armed` passes, or that one of the SHA-256 digests in *later* is already written."""
+    return (
+        MET if conf_is_written(facts, digests=later).met else rollback_is_armed(facts, version=version, seconds=seconds)
+    )
+
+
+def rollback_is_armed(facts: ClusterFacts, *, version: int, seconds: float) -> Verdict:
+    """Check that the rollback timer for *version* is armed on every node, with at least *seconds* remaining."""
+    for name, state in rollback_states(facts).items():
+        if state is None:
+            return unmet(f"could not determine whether the corosync.conf rollback timer is armed on {name}")
+        if state.version != version or not state.armed:
+            return unmet(f"the corosync.conf rollback timer is not armed on {name}")
+        if state.seconds_left is None or state.seconds_left < seconds:
+            return unmet(
+                f"the corosync.conf rollback timer on {name} would fire in {state.seconds_left or 0:.0f} s, "
+                "before the change can be verified"
+            )
+    return MET
+
+
+def no_rollback_running(facts: ClusterFacts) -> Verdict:
+    """Check that no rollback is running on any node."""
+    for name, state in rollback_states(facts).items():
+        if state is None:
+            return unmet(f"could not determine whether a corosync.conf rollback is running on {name}")
+        if state.is_running:
+            return unmet(f"an automatic rollback of corosync.conf is running on {name}")
+    return MET
+
+
+def rollback_is_removed(facts: ClusterFacts) -> Verdict:
+    """Check that every node confirms that the rollback timer and its files are removed."""
+    for name, state in rollback_states(facts).items():
+        if state is None:
+            return unmet(f"could not confirm that the corosync.conf rollback timer was removed from {name}")
+        if not state.is_removed:
+            leftovers = ", ".join(state.files) or f"timer {state.timer}, service {state.service}"
+            return unmet(f"the corosync.conf rollback timer is still installed on {name}: {leftovers}")
+    return MET
+
+
+def conf_is_written(facts: ClusterFacts, *, digests: Collection[str], rollback_digest: str = "") -> Verdict:
+    """Check that /etc/pve/corosync.conf has one of the SHA-256 *digests* on every responding node.
+
+    *rollback_digest* is the digest of the file that the automatic rollback writes, or empty to treat it like any other.
+    """
+    for node in facts.responding_nodes:
+        record = node.conf_cluster_file.value
+        if record.digest == rollback_digest and rollback_digest not in digests:
+            version = record.conf.config_version
+            return unmet(
+                f"the automatic rollback restored the previous corosync.conf as version {version}; "
+                "undo this run, then start the change again"
+            )
+        if record.digest not in digests:
+            version = record.conf.config_version
+            return unmet(
+                f"/etc/pve/corosync.conf on {node.name} does not have the expected content (version {version})"
+            )
+    return MET if facts.responding_nodes else unmet("no node could be read")
+
+
+def all_run_version(facts: ClusterFacts, *, version: int) -> Verdict:
+    """Check that all nodes have the same configuration, run *version*, and see every member running *version*."""
+    consistent = cluster_health.all_run_same_config(facts)
+    if not consistent.met:
+        return consistent
+    for node in facts.nodes:
+        cmap = node.cmap.or_none
+        if cmap is None or cmap.int("totem.config_version") != version:
+            return unmet(f"corosync on {node.name} is not running config version {version}")
+        for entry in cmap.under("runtime.members."):
+            if entry.key.endswith(".status") and entry.value == "joined":
+                key = entry.key.removesuffix(".status") + ".config_version"
+                if cmap.int(key) != version:
+                    return unmet(f"{node.name} reports a member with config version {cmap.get(key)}, not {version}")
+    return MET
+
+
+def links_are_connected(facts: ClusterFacts, *, links: Collection[int]) -> Verdict:
+    """Check that *links* are connected between all nodes, as seen from both ends."""
+    rows = [row for row in link_rows(facts, membership(facts)) if row.link in links]
+    if not rows or {row.link for row in rows} != set(links):
+        wanted = ", ".join(f"link {link}" for link in sorted(links))
+        return unmet(f"not all nodes have corosync {wanted}" if wanted else "no other corosync link would remain")
+    return cluster_health.are_links_connected(rows)
+
+
+def pmxcfs_writable_on_all(facts: ClusterFacts) -> Verdict:
+    """Check that pmxcfs is writable on every node."""
+    verdicts = (cluster_health.is_pmxcfs_writable(facts, node=node.name) for node in facts.nodes)
+    return next((verdict for verdict in verdicts if not verdict.met), MET)
+
+
+def disk_space_on_all(facts: ClusterFacts) -> Verdict:
+    """Check that every node has free disk space. A node with a full disk would keep the old corosync.conf."""
+    verdicts = (cluster_health.has_space_for_corosync(facts, node=node.name) for node in facts.nodes)
+    return next((verdict for verdict in verdicts if not verdict.met), MET)
+
+
+def watchdogs_allow_change(facts: ClusterFacts, *, code: str, accepted: Sequence[str], node: str = "") -> Verdict:
+    """Check that HA is disarmed everywhere, or that *code* is accepted for each armed node (only *node*, if given)."""
+    if cluster_health.is_ha_disarmed(facts).met:
+        return MET
+    for name in cluster_health.armed_nodes(facts):
+        if node in ("", name) and f"{code}:{name}" not in accepted:
+            return unmet(cluster_health.describe_watchdog(facts, name))
+    return MET

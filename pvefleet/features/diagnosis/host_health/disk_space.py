@@ -1,0 +1,104 @@
+"""A root disk that is full, out of inodes or read-only, and storages that are full."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pvefleet.core.advice import manual_step, native_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.storage import DISK_FULL, ROOT_READ_ONLY
+from pvefleet.core.formatting import size
+from pvefleet.core.storage.operations import is_preallocated
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.host.usage import LOG_DISK, ROOT_DISK, STATISTICS, Usage
+from pvefleet.facts.quorum.preflight import PREFLIGHT
+from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk, node_storages, on_mount, on_storage
+from pvefleet.features.diagnosis.host_health.thin_pools import storages_with_thin_pool_finding
+from pvefleet.features.diagnosis.sources.mounts import MOUNTS, mount_of
+from pvefleet.model.nodes.write_failures import is_reset_by_full_disk, reset_warning
+from pvefleet.model.replicas.jobs import replication_view
+
+FULL_SHARE = 0.95
+"""The used share from which a disk or storage counts as full. The runbook disk-full uses the same limit."""
+_MIN_FREE_BYTES = 100 * 2**20
+"""The minimum free space on a node's root disk."""
+_READ_ONLY_OPTIONS = frozenset({"ro", "emergency_ro", "shutdown"})
+"""Recent kernels keep ``rw`` when ext4 stops writing after an error, and add one of the other options."""
+_FREE_LOG_SPACE = (
+    native_step("Find the largest logs on {node}", "du -xah /var/log | sort -h | tail", node="{node}"),
+    manual_step("Delete old logs, or enlarge the file system"),
+)
+
+
+def disk_space_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each node with a read-only root disk, and one for each node that lacks space or inodes."""
+    for node in facts.responding_nodes:
+        yield from _read_only_findings(facts, node)
+        root = [] if is_reset_by_full_disk(node) else list(_root_problems(node))
+        full = {name: usage for name, usage in storage_usage(facts, node).items() if usage.share >= FULL_SHARE}
+        for name in storages_with_thin_pool_finding(facts, node) | _preallocated_storages(facts, node):
+            full.pop(name, None)
+        if problems := [*root, *(f"storage {name} is {usage.share:.0%} full" for name, usage in full.items())]:
+            at_risk = (on_mount(facts, node, "/") if root else AtRisk()) | on_storage(facts, node, *full)
+            yield DISK_FULL.finding(node.name, f"{node.name}: {problems[0]}", [*problems[1:], at_risk.evidence])
+
+
+def log_disk_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each node whose separate file system for /var/log is full."""
+    for node in facts.responding_nodes:
+        disk = node[LOG_DISK].or_none
+        if disk is None or any(_root_problems(node)):
+            continue
+        if (share := max(disk.space.share, disk.inodes.share)) >= FULL_SHARE:
+            message = f"{node.name}: the file system of /var/log is {share:.0%} full"
+            evidence = ["a start, migration or backup fails if it cannot write its task log"]
+            yield DISK_FULL.finding(f"{node.name}:/var/log", message, evidence, fix=_FREE_LOG_SPACE, node=node.name)
+
+
+def storage_usage(facts: ClusterFacts, node: NodeFacts) -> dict[str, Usage]:
+    """Return the usage of a node's active storages: from ``pvesm status`` if it was read, otherwise from pvestatd."""
+    if node[ROOM].storages.is_read:
+        rows = node[ROOM].storages.value
+        return {row.name: Usage(row.total * 1024, (row.total - row.available) * 1024) for row in rows if row.total}
+    seen, configured = node.get(STATISTICS), replication_view(facts).storages.or_none
+    published = seen.value.storages if seen and seen.or_none else {}
+    # pmxcfs keeps the last value of a storage for some minutes after it was removed or disabled.
+    return {
+        name: usage
+        for name, usage in sorted(published.items())
+        if usage.total and (configured is None or (name in configured and not configured[name].disabled))
+    }
+
+
+def _preallocated_storages(facts: ClusterFacts, node: NodeFacts) -> set[str]:
+    """Return the thick LVM storages, on which no guest can run out of space. Only ``cluster.check`` reports them."""
+    if node[ROOM].storages.is_read:
+        return set()
+    storages = node_storages(facts, node)
+    return {storage.id for storage in storages if is_preallocated(storage)}
+
+
+def _root_problems(node: NodeFacts) -> Iterator[str]:
+    seen = node.get(ROOT_DISK)
+    disk = seen.or_none if seen else None
+    if disk is None:
+        free = node[PREFLIGHT].free.or_none
+        if free is not None and free < _MIN_FREE_BYTES:
+            yield f"the root disk has only {size(free)} free"
+        return
+    if disk.space.free < _MIN_FREE_BYTES or disk.space.share >= FULL_SHARE:
+        yield f"the root disk has only {size(disk.space.free)} free ({disk.space.share:.0%} full)"
+    if disk.inodes.share >= FULL_SHARE:
+        left = f"only {disk.inodes.free}" if disk.inodes.free else "no"
+        yield f"the root disk has {left} free inodes ({disk.inodes.share:.0%} used)"
+
+
+def _read_only_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+    seen = node.get(MOUNTS)
+    root = mount_of("/", seen.or_else(())) if seen else None
+    if root is not None and (options := root.options & _READ_ONLY_OPTIONS):
+        at_risk = on_mount(facts, node, "/")
+        evidence = [f"{root.device} ({root.type}) has the mount option {min(options)}", at_risk.evidence]
+        message = f"the root file system of {node.name} is read-only{reset_warning(node)}"
+        yield ROOT_READ_ONLY.finding(node.name, message, evidence, affected=at_risk.vmids)

@@ -1,0 +1,192 @@
+"""Storages and network mounts that hang, fail or are offline."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from parsers.pvesm_status import StorageStatus
+from parsers.storage_cfg import Storage
+from pvefleet.core.advice import manual_step, native_step, remark
+from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.storage import GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
+from pvefleet.core.formatting import listed
+from pvefleet.core.native_errors import first_specific_error
+from pvefleet.core.storage.types import directory_of, type_of
+from pvefleet.facts.backup.jobs import BACKUP_JOBS
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.room import ROOM, STORAGE_ERRORS, STORAGE_STATES
+from pvefleet.facts.host.usage import STATISTICS
+from pvefleet.facts.observation import Seen
+from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging
+from pvefleet.features.diagnosis.host_health.guests_at_risk import (
+    AtRisk,
+    node_storages,
+    on_mount,
+    on_storage,
+)
+from pvefleet.features.diagnosis.sources.mounts import MOUNTS, Mount
+from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.replicas.jobs import replication_view
+
+_MISSED_UPDATES_SECONDS = 30
+"""pvestatd queries all storages every 10 s, and publishes nothing while one of them blocks."""
+_MOUNT_ROOT = "/mnt/pve/"
+_REPAIR_SERVER = (
+    remark("Leave the guests running, and do not run df or list the mount"),
+    manual_step("Repair the server or the network path to it"),
+    native_step("Then check the storage on {node}", "pvesm status --storage {subject}", node="{node}"),
+)
+"""The runbook storage-hangs does not apply to a directory storage on a share that the operator has mounted."""
+
+
+def hung_mount_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield one finding for each storage whose mount does not respond, and one for each node with other such mounts."""
+    for name, mounts in hung_storages(facts).items():
+        yield _storage_finding(facts, name, mounts)
+    for node in facts.responding_nodes:
+        if others := [mount for mount in _hung_mounts(node) if not _storages_on(facts, node, mount)]:
+            at_risk = AtRisk()
+            for mount in others:
+                at_risk |= on_mount(facts, node, mount.directory)
+            subject = f"mount {others[0].directory} does" if len(others) == 1 else f"{len(others)} network mounts do"
+            evidence = [*map(_describe, others), at_risk.evidence]
+            yield MOUNT_HANGS.finding(
+                node.name, f"{subject} not respond on {node.name}", evidence, affected=at_risk.vmids
+            )
+
+
+def hung_storages(facts: ClusterFacts) -> dict[str, dict[str, Mount]]:
+    """Return the mount that does not respond, by storage and node."""
+    found: dict[str, dict[str, Mount]] = {}
+    for node in facts.responding_nodes:
+        for mount in _hung_mounts(node):
+            for name in _storages_on(facts, node, mount):
+                found.setdefault(name, {})[node.name] = mount
+    return found
+
+
+def suspected_storages(facts: ClusterFacts) -> dict[str, list[str]]:
+    """Return the network storages that may be blocking ``pvesm status``, with the nodes on which it timed out."""
+    found: dict[str, list[str]] = {}
+    for node in facts.responding_nodes:
+        seen, status = node.get(MOUNTS), _storage_states(node)
+        if status is None or not is_hanging(node, status):
+            continue
+        if seen is None or not seen.is_read or _hung_mounts(node):
+            continue
+        responding = {mount.directory for mount in seen.value}
+        for storage in _remote_storages(facts, node):
+            if directory_of(storage) not in responding:
+                found.setdefault(storage.id, []).append(node.name)
+    return found
+
+
+def suspected_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each of the :func:`suspected_storages`."""
+    for name, nodes in suspected_storages(facts).items():
+        message = f"storage {name} may be hanging: pvesm status timed out on {listed(nodes)}"
+        yield STORAGE_MAY_HANG.finding(name, message)
+
+
+def offline_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield one finding for each storage that is offline on any node, unless its hung mount has a finding."""
+    offline: dict[str, list[str]] = {}
+    hung = hung_storages(facts)
+    for node in facts.responding_nodes:
+        status = _storage_states(node)
+        for storage in status.or_else(()) if status else ():
+            if storage.status == "inactive":
+                offline.setdefault(storage.name, []).append(node.name)
+    for name, nodes in offline.items():
+        if not set(nodes) <= set(hung.get(name, ())):
+            others = [other for other in offline if other != name and nodes[0] in offline[other]]
+            yield _offline_finding(with_advice_facts(facts), name, nodes, others)
+
+
+def _offline_finding(facts: ClusterFacts, name: str, nodes: Sequence[str], also_offline: Sequence[str]) -> Finding:
+    """Quote the error of ``pvesm status``. An error that names no storage is quoted only if there is no choice."""
+    node = facts.node(nodes[0])
+    lines = node.get(STORAGE_ERRORS) or ()
+    own = [line for line in lines if re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", line)]
+    error = first_specific_error(own if also_offline else lines)
+    evidence = [f"pvesm status on {node.name}: {error}"] if error else []
+    seen = node.get(BACKUP_JOBS)
+    if jobs := [job.id for job in (seen.or_else(()) if seen else ()) if job.enabled and job.storage == name]:
+        evidence.append(f"backup jobs that need this storage: {listed(jobs)}")
+    message = f"storage {name} is not online on {listed(nodes)}"
+    failure = Failure(ObjectKind.STORAGE, name, tuple(nodes), errors=(error,), reason=error, is_lasting=bool(error))
+    return replace(STORAGE_NOT_ONLINE.finding(name, message, evidence, node=node.name), failure=failure)
+
+
+def has_blocked_storage(node: NodeFacts) -> bool:
+    """Check that a mount of *node* does not respond, or that ``pvesm status`` hangs there."""
+    status = _storage_states(node)
+    return bool(_hung_mounts(node)) or (status is not None and is_hanging(node, status))
+
+
+def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
+    """Check that the cheap sources suggest a storage fault that only ``pvesm status`` can confirm.
+
+    pvestatd mounts each enabled network storage and publishes its usage, unless that storage is offline or any storage
+    blocks. A hung mount needs no confirmation. Overload can also delay the statistics, but does not rule out a fault.
+    """
+    seen, mounts = node.get(STATISTICS), node.get(MOUNTS)
+    if not (seen and seen.or_none and mounts) or not mounts.is_read or seen.value.silent_seconds is None:
+        return False
+    if _hung_mounts(node):
+        return False
+    storages, mounted = _remote_storages(facts, node), {mount.directory for mount in mounts.value}
+    if any(type_of(storage).is_mounted and directory_of(storage) not in mounted for storage in storages):
+        return True
+    is_silent = seen.value.silent_seconds >= _MISSED_UPDATES_SECONDS
+    return is_silent or any(storage.id not in seen.value.storages for storage in storages)
+
+
+def _storage_states(node: NodeFacts) -> Seen[tuple[StorageStatus, ...]] | None:
+    return node[ROOM].storages if node.has(ROOM) else node.get(STORAGE_STATES)
+
+
+def _remote_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
+    storages = node_storages(facts, node)
+    return [storage for storage in storages if type_of(storage).is_share and not storage.disabled]
+
+
+def _storage_finding(facts: ClusterFacts, name: str, mounts: Mapping[str, Mount]) -> Finding:
+    at_risk, is_in_use = AtRisk(), False
+    for node in (node for node in facts.responding_nodes if node.name in mounts):
+        mount = mounts[node.name]
+        is_whole_mount = _storages_on(facts, node, mount) == (name,)
+        on_node = on_mount(facts, node, mount.directory) if is_whole_mount else on_storage(facts, node, name)
+        running = node[GUESTS].processes.or_none
+        is_in_use |= running is not None and not running.with_process.isdisjoint(on_node.vmids)
+        at_risk |= AtRisk((), on_node.vmids, on_node.is_complete)
+    nodes_by_state: dict[str, list[str]] = {}
+    for node_name, mount in mounts.items():
+        nodes_by_state.setdefault(_describe(mount), []).append(node_name)
+    evidence = [*(f"{listed(nodes)}: {state}" for state, nodes in nodes_by_state.items()), at_risk.evidence]
+    storage = replication_view(facts).storages.or_else({}).get(name)
+    fix = GUESTS_ON_HUNG_STORAGE.fix if storage is None or type_of(storage).is_mounted else _REPAIR_SERVER
+    kind = GUESTS_ON_HUNG_STORAGE if is_in_use else STORAGE_NOT_ONLINE
+    message = f"storage {name} does not respond on {listed(list(mounts))}"
+    return kind.finding(name, message, evidence, fix=fix, affected=at_risk.vmids, node=next(iter(mounts)))
+
+
+def _hung_mounts(node: NodeFacts) -> list[Mount]:
+    seen = node.get(MOUNTS)
+    return [mount for mount in (seen.or_else(()) if seen else ()) if mount.hangs or mount.error]
+
+
+def _storages_on(facts: ClusterFacts, node: NodeFacts, mount: Mount) -> tuple[str, ...]:
+    """Return the storages on a mount. Without storage.cfg, Proxmox VE's default mount point gives the name."""
+    if not replication_view(facts).storages.is_read and mount.directory.startswith(_MOUNT_ROOT):
+        return (mount.directory.removeprefix(_MOUNT_ROOT).partition("/")[0],)
+    return on_mount(facts, node, mount.directory).storages
+
+
+def _describe(mount: Mount) -> str:
+    state = f"fails with '{mount.error}'" if mount.error else "hangs"
+    return f"{mount.directory} ({mount.type}, {mount.device}) {state}"

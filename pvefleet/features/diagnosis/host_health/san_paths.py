@@ -1,0 +1,71 @@
+"""Findings about lost iSCSI sessions and multipath paths."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import reduce
+from operator import or_
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.disks import ALL_PATHS_LOST, ISCSI_SESSION_DOWN, PATH_LOST
+from pvefleet.core.formatting import listed
+from pvefleet.core.storage.types import uses_kernel_initiator
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.storage.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES, IscsiSession, MultipathDevice
+from pvefleet.features.diagnosis.host_health import guests_at_risk
+from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk
+
+
+def path_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the findings about each node's paths. A lost session below a multipath device counts as a lost path."""
+    for node in facts.responding_nodes:
+        mapped = node[MAPPED_DEVICES].or_none
+        devices = mapped.multipath if mapped else ()
+        down = [session for session in node[ISCSI_SESSIONS].or_else(()) if session.state != "LOGGED_IN"]
+        yield from _multipath_findings(facts, node, devices, down)
+        paths = {path for device in devices for path in (*device.active, *device.failed)}
+        for session in down:
+            if session.disks and paths.isdisjoint(session.disks):
+                risk = _at_risk(facts, node, session.disks, [session])
+                message = f"{node.name} has lost its {_describe(session)}"
+                evidence = [f"disks: {listed(session.disks)}", risk.evidence]
+                yield ISCSI_SESSION_DOWN.finding(node.name, message, evidence, affected=risk.vmids)
+
+
+def _multipath_findings(
+    facts: ClusterFacts, node: NodeFacts, devices: Sequence[MultipathDevice], down: Sequence[IscsiSession]
+) -> Iterator[Finding]:
+    """Yield at most one finding of each kind, because one cable takes a path from every LUN."""
+    unreachable = {disk for session in down for disk in session.disks}
+    lost = {device: sorted({*device.failed, *unreachable.intersection(device.active)}) for device in devices}
+    without_path = [device for device in devices if unreachable.issuperset(device.active)]
+    degraded = [device for device in devices if lost[device] and device not in without_path]
+    for kind, affected, amount in ((ALL_PATHS_LOST, without_path, "all paths"), (PATH_LOST, degraded, "a path")):
+        if not affected:
+            continue
+        names = [device.name for device in affected]
+        sessions = [session for session in down if any(set(lost[device]) & set(session.disks) for device in affected)]
+        risk = _at_risk(facts, node, names, sessions)
+        evidence = [
+            *(f"{device.name}: failed paths: {listed(lost[device]) or 'all are removed'}" for device in affected),
+            *(f"the {_describe(session)} is down" for session in sessions),
+            risk.evidence,
+        ]
+        message = f"{node.name} has lost {amount} to multipath device{'s' if names[1:] else ''} {listed(names)}"
+        yield kind.finding(node.name, message, evidence, affected=risk.vmids)
+
+
+def _at_risk(facts: ClusterFacts, node: NodeFacts, devices: Iterable[str], sessions: Sequence[IscsiSession]) -> AtRisk:
+    """Return what is stored on *devices*, and the guests that use the LUNs of the sessions' targets directly."""
+    targets = {session.target for session in sessions}
+    direct = [
+        storage.id
+        for storage in guests_at_risk.node_storages(facts, node)
+        if uses_kernel_initiator(storage) and storage.get("target") in targets
+    ]
+    on_devices = (guests_at_risk.on_block_device(facts, node, device) for device in devices)
+    return reduce(or_, on_devices, guests_at_risk.on_storage(facts, node, *direct))
+
+
+def _describe(session: IscsiSession) -> str:
+    return f"iSCSI session to {session.target} at {session.portal}"

@@ -1,0 +1,128 @@
+"""Findings about ZFS pools: their state, which ``cluster.status`` includes, and the errors of pools that are ONLINE."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pvefleet.core.advice import native_step, remark
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.disks import (
+    POOL_DATA_ERRORS,
+    POOL_DEGRADED,
+    POOL_DEVICE_ERRORS,
+    POOL_STOPPED,
+    POOL_UNRESPONSIVE,
+)
+from pvefleet.core.formatting import count, listed
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.storage.zfs_pools import DEGRADED, ONLINE, POOL_ERRORS, POOL_STATES, PoolDevice, PoolStatus
+from pvefleet.features.diagnosis.host_health import guests_at_risk
+from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
+
+_USABLE = frozenset({ONLINE, "AVAIL", "INUSE"})
+_RESILVER_FIX = (
+    remark("Do not remove a disk until the resilver has finished"),
+    native_step("Show its progress on {subject}", "zpool status {pool}", node="{subject}"),
+)
+
+
+def pool_state_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each pool that is not ONLINE, on the nodes for which POOL_STATES was read."""
+    for node in facts.responding_nodes:
+        if (section := node.get(POOL_STATES)) is None:
+            continue
+        states, details = section[0].or_else({}), section[1].or_none
+        for pool, state in states.items():
+            if state == DEGRADED:
+                status = details.statuses.get(pool) if details else None
+                yield _degraded_finding(facts, node, pool, status)
+                if status and status.or_none:
+                    yield from _data_error_findings(facts, node, pool, status.value)
+            elif state != ONLINE:
+                yield _stopped_finding(
+                    facts, node, pool, state, details.failed_devices.get(pool, ()) if details else ()
+                )
+
+
+def pool_error_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the findings about pools that are ONLINE, but have errors or do not respond."""
+    for node in facts.responding_nodes:
+        details = node[POOL_ERRORS].or_none
+        for pool, status in details.statuses.items() if details else ():
+            if status.or_none:
+                yield from _device_error_findings(facts, node, pool, status.value)
+                yield from _data_error_findings(facts, node, pool, status.value)
+            elif is_hanging(node, status):
+                risk = guests_at_risk.on_pool(facts, node, pool)
+                message = f"ZFS pool {pool} on {node.name} does not respond: zpool status timed out"
+                yield POOL_UNRESPONSIVE.finding(node.name, message, [risk.evidence], affected=risk.vmids)
+            else:
+                yield unread_probe_finding(node, status)
+
+
+def _degraded_finding(facts: ClusterFacts, node: NodeFacts, pool: str, seen: Seen[PoolStatus] | None) -> Finding:
+    status, risk = seen.or_none if seen else None, guests_at_risk.on_pool(facts, node, pool)
+    message = f"ZFS pool {pool} on {node.name} is degraded"
+    if status is None:
+        reason = f": {seen.problem.message}" if seen and seen.problem else ""
+        evidence = [f"the failed disk is unknown{reason}"]
+    else:
+        unhealthy = _unhealthy_devices(status)
+        evidence = [_describe(device) for device in unhealthy]
+        if failed := [device for device in unhealthy if device.state not in _USABLE]:
+            message += f": {listed([f'{_former_name(device)} is {device.state}' for device in failed])}"
+    resilvering = status is not None and status.resilvering
+    evidence += ["a resilver is in progress"] if resilvering else []
+    return POOL_DEGRADED.finding(
+        node.name,
+        message,
+        [*evidence, risk.evidence],
+        fix=_RESILVER_FIX if resilvering else (),
+        affected=risk.vmids,
+        pool=pool,
+    )
+
+
+def _stopped_finding(facts: ClusterFacts, node: NodeFacts, pool: str, state: str, devices: tuple[str, ...]) -> Finding:
+    risk = guests_at_risk.on_pool(facts, node, pool)
+    errors = f"I/O errors on {listed(devices)}" if devices else "the kernel log does not name the failed disk"
+    message = f"ZFS pool {pool} on {node.name} is {state}"
+    return POOL_STOPPED.finding(node.name, message, [errors, risk.evidence], affected=risk.vmids, pool=pool)
+
+
+def _device_error_findings(facts: ClusterFacts, node: NodeFacts, pool: str, status: PoolStatus) -> Iterator[Finding]:
+    if not status.data_errors and (devices := _unhealthy_devices(status)):
+        risk = guests_at_risk.on_pool(facts, node, pool)
+        message = f"ZFS pool {pool} on {node.name} has errors on {listed([_former_name(disk) for disk in devices])}"
+        evidence = [*map(_describe, devices), risk.evidence]
+        yield POOL_DEVICE_ERRORS.finding(node.name, message, evidence, affected=risk.vmids, pool=pool)
+
+
+def _data_error_findings(facts: ClusterFacts, node: NodeFacts, pool: str, status: PoolStatus) -> Iterator[Finding]:
+    if status.data_errors:
+        risk = guests_at_risk.on_pool(facts, node, pool)
+        message = f"ZFS pool {pool} on {node.name} has {count(status.data_errors, 'permanent data error')}"
+        evidence = [*map(_describe, _unhealthy_devices(status)), risk.evidence]
+        yield POOL_DATA_ERRORS.finding(node.name, message, evidence, affected=risk.vmids, pool=pool)
+
+
+def _unhealthy_devices(status: PoolStatus) -> list[PoolDevice]:
+    """Return the disks that have failed or have errors; or else the group, to which RAID-Z charges unclear errors."""
+    unhealthy = [device for device in status.devices if device.state not in _USABLE or _errors(device)]
+    return [device for device in unhealthy if device.is_disk] or unhealthy
+
+
+def _errors(device: PoolDevice) -> list[str]:
+    counters = {"read": device.read_errors, "write": device.write_errors, "checksum": device.checksum_errors}
+    return [count(number, f"{kind} error") for kind, number in counters.items() if number]
+
+
+def _former_name(device: PoolDevice) -> str:
+    """Return the path that a missing disk had, because ZFS lists such a disk by its GUID."""
+    return device.note.removeprefix("was ") if device.note.startswith("was ") else device.name
+
+
+def _describe(device: PoolDevice) -> str:
+    role = f" ({device.role})" if device.role else ""
+    return f"{device.name}{role}: {', '.join(filter(None, (device.state, *_errors(device), device.note)))}"

@@ -1,0 +1,58 @@
+"""What the black box knows about a node, and which of its guests have not come back."""
+
+from __future__ import annotations
+
+from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
+from pvefleet.core.formatting import listed
+from pvefleet.facts.agent.black_box import RunningGuests
+from pvefleet.facts.agent.boot_records import BOOT_RECORDS
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.features.diagnosis.reboot_cause.report import Event, MissingGuest, Origin
+from pvefleet.features.guest_power.was_running import choose_guests
+from pvefleet.features.guests.selector import ALL_GUESTS
+from pvefleet.model.guests.inventory import guest_inventory
+
+
+def black_box_records(facts: ClusterFacts, node: NodeFacts) -> list[tuple[str, RunningGuests]]:
+    """Return the records of *node*, each with the node that holds it, oldest first."""
+    records = [
+        (holder.name, record)
+        for holder in facts.responding_nodes
+        for summary in holder[BOOT_RECORDS].or_else(())
+        if summary.node == node.pve_name
+        and not is_in_another_cluster(read_fingerprint(summary.fingerprint), facts.fingerprint)
+        for record in (summary.before_boot, summary.running)
+        if record
+    ]
+    return sorted(records, key=lambda pair: pair[1].at)
+
+
+def black_box_event(holder: str, record: RunningGuests, node: str) -> Event:
+    """Return a record as an event of the timeline."""
+    running = listed([vmid for vmid, _ in record.guests]) or "none"
+    return Event(record.at, Origin.BLACK_BOX, (holder,), "", f"last record of {node}; running guests: {running}")
+
+
+def missing_guests(facts: ClusterFacts, node: NodeFacts) -> tuple[tuple[MissingGuest, ...] | None, str]:
+    """Return the guests that ``guest.start --was-running`` finds for *node*, and a note on how they were determined.
+
+    This includes the guests that HA or a failover has moved to another node, if they are not running there.
+    """
+    inventory = guest_inventory(facts)
+    if not inventory.known:
+        return None, "the guest list could not be read"
+    if not inventory.guests:
+        return (), ""
+    choice = choose_guests(facts, ALL_GUESTS, ())
+    recorded = {vmid for _, record in black_box_records(facts, node) for vmid, _ in record.guests}
+    own = [guest for guest in inventory.guests if guest.node == node.name or guest.vmid in recorded]
+    if node.name in choice.unknown:
+        return None, f"{node.name}: {choice.unknown[node.name]}"
+    missing = tuple(
+        MissingGuest(guest.vmid, guest.type, guest.name or "", guest.node, guest.ha_managed)
+        for guest in own
+        if guest.vmid in choice.vmids
+    )
+    if node.name not in choice.by_onboot:
+        return missing, ""
+    return missing, "there is no black box record from before the outage, so only guests with onboot or HA are listed"

@@ -1,0 +1,242 @@
+"""Decide what happens to each guest of a failed node: which node it moves to, or why it stays."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from parsers.ha_resources_cfg import HaResource
+from parsers.manager_status import ServiceStatus
+from parsers.storage_cfg import Storage
+from pvefleet.core.findings.failover import HA_NOT_RECOVERING
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.features.failover.decision import Decision, NotMoved, Risk
+from pvefleet.features.failover.placement import PlacementTerms, place_guests
+from pvefleet.features.failover.starts import (
+    DEFAULT_START,
+    StartPolicy,
+    forecast_states,
+    is_wanted_running,
+    known_states,
+)
+from pvefleet.features.guests.backup.other_site import site_held_for
+from pvefleet.features.guests.backup.restore_tests import is_test_guest
+from pvefleet.features.guests.listing import selector_scope
+from pvefleet.features.guests.needs import Needs, needs_from_config
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.features.guests.placement.target_node import TargetNode, target_node
+from pvefleet.features.guests.replicas.guest_age import known_since
+from pvefleet.features.guests.replicas.jobs import quorate_jobs, quorate_view
+from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
+from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.model.evidence.last_write import LastWriteBounds, last_write_bounds
+from pvefleet.model.guests.guest import Guest, GuestInventory
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.ha.state import HaModel, build_ha_model, ha_model_for_forecast
+from pvefleet.model.membership import membership, newest_corosync_conf, quorate_nodes
+from pvefleet.model.quorum.departure import left_membership_at
+from pvefleet.model.quorum.timers import configured_timers, derive_timeouts
+from pvefleet.model.replicas.jobs import effective_target, replication_view, storages_by_id
+
+_NOT_RECOVERED = {
+    "error": "the HA resource is in the error state, so HA does not recover it",
+    "freeze": "the HA resource is frozen until its node is back online",
+    "recovery": "HA has not found an eligible node for the guest yet (HA state: recovery)",
+}
+"""Why HA does not recover a guest, or not yet, by the resource's CRM state."""
+_RECOVERED = "the guest is an HA resource, so HA recovers it automatically"
+_UNKNOWN_NOTICE = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class FailoverOptions:
+    """The options of a failover.
+
+    Attributes:
+        lost: the failed node.
+        to: the only node that may receive guests; empty for any node.
+        start: which guests are started. The field's default is for old journals; a new run has ``DEFAULT_START``.
+        most_lost: the seconds of writes that a guest may lose; None for no limit.
+        died: the Unix time at which the node stopped, if it is known. None means when it left the membership, or later.
+    """
+
+    lost: str
+    to: str = ""
+    guests: str = ALL_GUESTS
+    start: StartPolicy = StartPolicy.ONBOOT
+    most_lost: float | None = None
+    died: float | None = None
+
+
+def decide_failover(
+    facts: ClusterFacts,
+    options: FailoverOptions,
+    accepted: frozenset[str] = frozenset(),
+    *,
+    hypothetical: bool = False,
+    unavailable: frozenset[str] = frozenset(),
+) -> Decision:
+    """Return where the failed node's guests go, and why others stay. *accepted* risks are ``CODE:SUBJECT``.
+
+    *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *hypothetical*, the node is
+    only assumed to fail right now, and EVIDENCE is not needed. The *unavailable* nodes are assumed to be gone too.
+    """
+    inventory = guest_inventory(facts)
+    chosen = (
+        None
+        if options.guests == ALL_GUESTS
+        else frozenset(select(parse(options.guests), selector_scope(facts, inventory)).vmids)
+    )
+    storages = cluster_storages(facts)
+    ha = ha_model_for_forecast(facts)
+    untouchable = _unmovable_guests(facts, inventory, options.lost)
+    movable: list[Needs] = []
+    staying: list[NotMoved] = []
+    released: dict[int, str] = {}
+    ha_memory = 0
+    states = forecast_states(facts, options.lost) if hypothetical else known_states(facts, options.lost)
+    held = held_guests(facts)
+    assumed: set[int] = set()
+    for guest in inventory.guests:
+        if guest.node != options.lost or (chosen is not None and guest.vmid not in chosen) or is_test_guest(guest):
+            continue
+        if guest.conf is None or storages is None:
+            why = guest.problem or "the guest's configuration or storage.cfg could not be read"
+            staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
+            continue
+        wanted = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
+        may_be_held = guest.vmid in held.value if held.is_read else not hypothetical
+        is_wanted = is_wanted_running(options.start, wanted, states.get(guest.vmid), may_be_held=may_be_held)
+        if is_wanted and not (wanted.onboot or guest.vmid in states or guest.ha_managed):
+            assumed.add(guest.vmid)
+        wanted = replace(wanted, onboot=is_wanted)
+        why, risk = why_left_to_ha(guest, ha)
+        if risk and f"{risk.code}:{guest.vmid}" in accepted:
+            why, risk = "", None
+            released[guest.vmid] = sid_of(guest)
+            wanted = replace(wanted, onboot=is_wanted_by_ha(ha.resources.or_else({})[sid_of(guest)]))
+        recovered_by_ha = bool(why) and risk is None and ha.resources.is_read
+        if recovered_by_ha and is_wanted_by_ha(ha.resources.or_else({})[sid_of(guest)]):
+            ha_memory += wanted.memory
+        why = untouchable.get(guest.vmid, why)
+        if why:
+            staying.append(NotMoved(guest.vmid, guest.type, wanted.name, why, risks=(risk,) if risk else ()))
+        else:
+            movable.append(wanted)
+    now = int(cluster_time(facts))
+    end = LastWriteBounds(now, now, now) if hypothetical else _last_write_bounds(facts, ha, options)
+    all_start, none_starts = options.start is StartPolicy.ALL, options.start is StartPolicy.NONE
+
+    def starts(needed: Needs) -> bool:
+        return (all_start or (needed.onboot and not none_starts)) and not site_held_for(facts, needed.vmid)
+
+    ages = {guest.vmid: known_since(facts, guest) for guest in inventory.guests if guest.node == options.lost}
+    terms = PlacementTerms(end, options.most_lost, starts, accepted, assumed, ages)
+    targets = tuple(node for node in candidate_nodes(facts, options) if node.name not in unavailable)
+    for place in targets:
+        # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.
+        place.memory -= ha_memory / len(targets)
+    placed = place_guests(movable, targets, terms)
+    going = tuple(
+        replace(guest, ha=released[guest.vmid]) if guest.vmid in released else guest for guest in placed.going
+    )
+    return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda guest: guest.vmid)), placed.doubts)
+
+
+def decide_default_failover(facts: ClusterFacts, node: str, unavailable: frozenset[str] = frozenset()) -> Decision:
+    """Return what ``guest.failover`` without options would do if *node* and the *unavailable* nodes failed now."""
+    options = FailoverOptions(node, start=DEFAULT_START)
+    return decide_failover(facts, options, hypothetical=True, unavailable=unavailable)
+
+
+def last_possible_write(facts: ClusterFacts, options: FailoverOptions) -> int:
+    """Return the latest time at which the failed node's guests may have written, by that node's clock."""
+    return _last_write_bounds(facts, build_ha_model(facts), options).latest
+
+
+def _last_write_bounds(facts: ClusterFacts, ha: HaModel, options: FailoverOptions) -> LastWriteBounds:
+    missed = left_membership_at(facts, options.lost) or 0
+    # The seconds that the other nodes may have needed to notice the failure. Busy nodes take twice as long.
+    record = newest_corosync_conf(facts)
+    notice = 2 * derive_timeouts(configured_timers(record.conf)).cut_shows if record else _UNKNOWN_NOTICE
+    return last_write_bounds(ha, options.lost, missed=missed, now=cluster_time(facts), died=options.died, notice=notice)
+
+
+def candidate_nodes(facts: ClusterFacts, options: FailoverOptions) -> tuple[TargetNode, ...]:
+    """Return the remaining quorate nodes in hosts.toml order, including those that ``--to`` rules out."""
+    # The drill on a saved configuration assumes that every other node is online.
+    nodes = membership(facts).peers if facts.is_config_only else quorate_nodes(facts)
+    found = tuple(target_node(facts, node.name) for node in nodes if node.name != options.lost)
+    view = quorate_view(facts)
+    jobs = [(effective_target(view, job), job) for job in view.jobs] if view else []
+    job_ids = frozenset(job.id for job in view.jobs) if view else None
+    for place in found:
+        place.cluster_jobs = job_ids
+        place.allowed = options.to in ("", place.name)
+        place.replication_disabled = frozenset(
+            job.guest for target, job in jobs if target == place.name and job.disabled
+        )
+        place.replicas = frozenset(job.guest for target, job in jobs if target == place.name)
+    return found
+
+
+def cluster_time(facts: ClusterFacts) -> float:
+    """Return the Unix time of a quorate node, or 0 if none was read."""
+    return next((node[REPLICATION].clock for node in quorate_nodes(facts) if node.has(REPLICATION)), 0.0)
+
+
+def cluster_storages(facts: ClusterFacts) -> Mapping[str, Storage] | None:
+    """Return the cluster's storages by name, or None if no node of the main partition reported them."""
+    if facts.is_config_only:
+        return replication_view(facts).storages.or_none
+    main = membership(facts).main
+    for node in facts.responding_nodes:
+        found = node[REPLICATION].storages.or_none
+        if found is not None and main and node.name in main.viewers:
+            return storages_by_id(facts, found)
+    return None
+
+
+def _unmovable_guests(facts: ClusterFacts, inventory: GuestInventory, lost: str) -> Mapping[int, str]:
+    """Return, by VMID, why a guest must not be moved under any circumstances."""
+    found = {
+        vmid: f"the guest is already running on {name}" for vmid, name in inventory.running_unowned if name != lost
+    }
+    found |= {vmid: f"the guest is running on {' and '.join(names)}" for vmid, names in inventory.running_twice}
+    found |= {dispute.vmid: "the nodes disagree on which node owns the guest" for dispute in inventory.owner_disputes}
+    for job in quorate_jobs(facts) or ():
+        if job.remove_job:
+            how = f"pvesr update {job.id} --delete remove_job"
+            found[job.guest] = (
+                f"replication job {job.id} is marked for removal, which would delete the replica; cancel the removal: "
+                f"{how}"
+            )
+    return found
+
+
+def why_left_to_ha(guest: Guest, ha: HaModel) -> tuple[str, Risk | None]:
+    """Return why a guest is left to HA and, if HA will not recover it, the risk to accept to move it anyway."""
+    if not ha.resources.is_read:
+        return "the HA configuration could not be read, so the guest may be an HA resource", None
+    resource = ha.resources.value.get(sid_of(guest))
+    disarm = ha.manager.disarm if ha.manager else None
+    if resource is None or resource.state == "ignored" or (disarm is not None and disarm.mode == "ignore"):
+        return "", None
+    if ha.has_active_master and disarm is None:
+        why = _why_not_recovered(resource, ha.services.get(sid_of(guest)))
+        return (why, Risk(HA_NOT_RECOVERING, why)) if why else (_RECOVERED, None)
+    why = f"the guest is an HA resource, but {'HA is disarmed' if disarm else 'no CRM is active'}"
+    return why, Risk(HA_NOT_RECOVERING, why)
+
+
+def _why_not_recovered(resource: HaResource, service: ServiceStatus | None) -> str:
+    """Return why an active CRM does not recover a guest, or an empty string if it does."""
+    if resource.state == "disabled":
+        return "the HA resource is disabled, so HA does not recover it"
+    return _NOT_RECOVERED[service.state] if service and service.state in _NOT_RECOVERED else ""
+
+
+def is_wanted_by_ha(resource: HaResource) -> bool:
+    """Return whether HA would run the guest. HA starts its guests regardless of ``onboot``."""
+    return resource.state in (None, "started", "enabled")

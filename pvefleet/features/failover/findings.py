@@ -1,0 +1,239 @@
+"""The findings that block a failover, and the rows of its plan."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pvefleet.core.advice import Fix, manual_step, pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.catalogue import kind_by_code
+from pvefleet.core.findings.failover import (
+    CONFIG_REFERS_TO_FAILED_NODE,
+    DATA_LOSS_EXCEEDS_RPO,
+    DEVICE_OF_FAILED_NODE,
+    DISK_TIMES_DIFFER,
+    FAILED_NODE_NOT_CHECKED,
+    FAILED_NODE_STILL_RUNNING,
+    FILE_MISSING_ON_TARGET,
+    HA_NOT_RECOVERING,
+    KEY_NOT_LOADED,
+    MEMBER_UNREACHABLE,
+    NO_CAPACITY_AT_NEWEST_REPLICA,
+    NO_CAPACITY_FOR_GUEST,
+    NO_QUORUM,
+    NODE_MAY_HAVE_KEPT_RUNNING,
+    NODES_DISAGREE,
+    REPLICA_DATED_AFTER_FAILURE,
+    REPLICA_IN_UNAVAILABLE_POOL,
+    REPLICA_MODIFIED,
+    REPLICA_OF_UNKNOWN_GUEST,
+    REPLICA_TIMES_DIFFER,
+)
+from pvefleet.core.findings.guests import RUNS_WITHOUT_CONF
+from pvefleet.core.formatting import count
+from pvefleet.engine.reports.runs import GuestMove
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.failover.decide import FailoverOptions, cluster_time, decide_failover
+from pvefleet.features.failover.decision import Decision, Rejected, Relocated
+from pvefleet.features.guests.placement.fit import doubt_findings
+from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
+from pvefleet.model.guests.ownership import unanimous_owners
+from pvefleet.model.membership import Membership, membership, quorate_nodes, unresponsive_members
+from pvefleet.model.names import node_names
+from pvefleet.model.nodes.references import REPLICATION_CFG, find_node_references, is_ssh_key_of
+from pvefleet.model.quorum import expected_votes as expected
+from pvefleet.model.quorum.departure import left_membership_at
+
+_SAME_TIME_SECONDS = 60
+"""Replicas whose times differ by at most this many seconds count as being from the same point in time."""
+_DRAIN_FIX = (
+    pvefleet_step("migrate its guests instead", "pvefleet node.drain {subject} --plan", condition="If the node works"),
+    pvefleet_step(
+        "power it off first, on site or, if hosts.toml lists its BMC, with",
+        "pvefleet node.power {subject} off",
+        condition="If the node is faulty",
+    ),
+)
+"""The fix for a node that is still a cluster member."""
+PER_GUEST_CODES = frozenset(
+    {
+        RUNS_WITHOUT_CONF,
+        DATA_LOSS_EXCEEDS_RPO,
+        REPLICA_MODIFIED,
+        NO_CAPACITY_FOR_GUEST,
+        DEVICE_OF_FAILED_NODE,
+        FILE_MISSING_ON_TARGET,
+        HA_NOT_RECOVERING,
+        REPLICA_DATED_AFTER_FAILURE,
+        NO_CAPACITY_AT_NEWEST_REPLICA,
+        DISK_TIMES_DIFFER,
+        KEY_NOT_LOADED,
+        REPLICA_IN_UNAVAILABLE_POOL,
+        REPLICA_OF_UNKNOWN_GUEST,
+    }
+)
+
+
+def failover_findings(facts: ClusterFacts, options: FailoverOptions) -> Iterator[Finding]:
+    """Yield the blockers (the node may be running, no quorum, nodes disagree) and the risks of single guests.
+
+    The risks are calculated as if none were accepted, so that an accepted risk does not disappear from the findings.
+    """
+    members, name = membership(facts), options.lost
+    main = members.main
+    seen_by = members.seen_by(name)
+    if seen_by or any(node.name == name for node in facts.responding_nodes):
+        sign = f"it is in the corosync membership of {', '.join(seen_by)}" if seen_by else "it responds to commands"
+        fix: Fix = _DRAIN_FIX if seen_by else ()
+        yield FAILED_NODE_STILL_RUNNING.finding(name, f"{name} is still running: {sign}", fix=fix)
+        return
+    proof = next((candidate for candidate in facts.proofs if candidate.node == name), None)
+    if proof is None:
+        yield FAILED_NODE_NOT_CHECKED.finding(name, f"{name} could not be checked for signs of life")
+    elif not proof.suffices and (proof.alive or not is_futile(facts, options)):
+        yield from proof.findings
+    if main is None or not main.quorate:
+        status, subject = expected.main_quorum_status(facts), facts.cluster or "cluster"
+        if len(members.partitions) > 1:
+            # Lowering the expected votes would give quorum to one partition while the other is still running.
+            message = f"the cluster is split into the partitions {_sides(members)}, and none is quorate"
+            fix = (
+                manual_step("Reconnect the partitions first"),
+                pvefleet_step("Check the corosync links", "pvefleet cluster.links"),
+            )
+            yield NODES_DISAGREE.finding(subject, message, fix=fix)
+        elif status is None:
+            message = "the quorum state could not be read on any remaining node"
+            fix = (
+                manual_step("Restore access to a node on which corosync is running"),
+                pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
+            )
+            yield NO_QUORUM.finding(subject, message, fix=fix)
+        else:
+            yield NO_QUORUM.finding(subject, "the remaining nodes are not quorate", votes=max(1, status.total_votes))
+        return
+    if len(members.partitions) > 1 or not unanimous_owners(facts).is_read:
+        yield NODES_DISAGREE.finding(
+            facts.cluster or "cluster", "the reachable nodes disagree on the cluster membership or on guest ownership"
+        )
+        return
+    for member in unresponsive_members(facts):
+        message = f"{member} is a cluster member but is unreachable, so its running guests and replicas are unknown"
+        yield MEMBER_UNREACHABLE.finding(member, message, lost=name)
+    decision = decide_failover(facts, options)
+    behind_ha = _blocked_after_ha_release(facts, options, decision)
+    yield from doubt_findings({**decision.doubts, **behind_ha.doubts})
+    for guest in (*decision.staying, *behind_ha.staying):
+        for risk in guest.risks:
+            yield kind_by_code(risk.code).finding(
+                str(guest.vmid), f"cannot fail over guest {guest.vmid}: {risk.why}", lost=name
+            )
+    yield from host_tuning_findings(facts, {guest.vmid: guest.target for guest in decision.going})
+    yield from _isolation_findings(facts, options, decision)
+    yield from _replica_age_findings(decision, name)
+    yield from _mentions(facts, name)
+
+
+def is_futile(facts: ClusterFacts, options: FailoverOptions) -> bool:
+    """Check that the node has guests, but that none could be moved even if it were confirmed down."""
+    if not quorate_nodes(facts) or not unanimous_owners(facts).is_read:
+        return False
+    decision = decide_failover(facts, options)
+    return bool(decision.staying) and not (decision.going or any(guest.risks for guest in decision.staying))
+
+
+def _sides(members: Membership) -> str:
+    return " and ".join("+".join(partition.viewers) for partition in members.partitions)
+
+
+def _blocked_after_ha_release(facts: ClusterFacts, options: FailoverOptions, decision: Decision) -> Decision:
+    """Return the guests that HA does not recover and that another reason would block after their release from HA."""
+    held = {guest.vmid for guest in decision.staying if any(risk.code == HA_NOT_RECOVERING for risk in guest.risks)}
+    if not held:
+        return Decision((), ())
+    taken = decide_failover(facts, options, frozenset(f"{HA_NOT_RECOVERING}:{vmid}" for vmid in held))
+    return Decision((), tuple(guest for guest in taken.staying if guest.vmid in held), taken.doubts)
+
+
+def _isolation_findings(facts: ClusterFacts, options: FailoverOptions, decision: Decision) -> Iterator[Finding]:
+    """Yield a finding that the node may have been isolated but running, unless ``--died`` was passed."""
+    since = left_membership_at(facts, options.lost)
+    if options.died is None and since is not None and any(guest.moment is not None for guest in decision.going):
+        minutes = max(1, round((cluster_time(facts) - since) / 60))
+        message = (
+            f"if {options.lost} was isolated rather than down, its guests may have kept writing for up to "
+            f"{count(minutes, 'minute')}"
+        )
+        yield NODE_MAY_HAVE_KEPT_RUNNING.finding(options.lost, message)
+
+
+def _replica_age_findings(decision: Decision, lost: str) -> Iterator[Finding]:
+    """Yield a finding if the guests' replicas differ in age, because related guests may then be inconsistent."""
+    moments = {guest.moment for guest in decision.going if guest.moment is not None}
+    if len(moments) > 1 and max(moments) - min(moments) > _SAME_TIME_SECONDS:
+        lines = [f"{guest.vmid} {guest.name}: data loss {guest.lost} s".replace(" :", ":") for guest in decision.going]
+        yield REPLICA_TIMES_DIFFER.finding(
+            lost, f"the guests' replicas differ in age by up to {max(moments) - min(moments)} s", lines
+        )
+
+
+def _mentions(facts: ClusterFacts, lost: str) -> Iterator[Finding]:
+    """Yield the references to the node that do not move with a guest: backup jobs, storages and HA rules."""
+    pve_name = node_names(facts).in_cluster(lost)
+    found = find_node_references(facts, pve_name, [node.name for node in quorate_nodes(facts)])
+    lines = [
+        f"/etc/pve/{line.file}, {line.section or 'top level'}: {line.text}"
+        for line in found
+        if not is_ssh_key_of(line, pve_name) and line.file not in ("corosync.conf", REPLICATION_CFG)
+    ]
+    if lines:
+        yield CONFIG_REFERS_TO_FAILED_NODE.finding(
+            lost, f"the cluster configuration has references to {lost} that a failover does not update", lines
+        )
+
+
+def guest_moves(facts: ClusterFacts, decision: Decision, lost: str) -> tuple[GuestMove, ...]:
+    """Return the plan's row for each guest, beginning with the moved guests in their startup order."""
+    now = cluster_time(facts)
+    staying = (
+        GuestMove(guest.vmid, guest.name, lost, "", None, None, False, guest.why, _reasons(guest.rejected))
+        for guest in decision.staying
+    )
+    return (*(failover_row(guest, lost, now) for guest in decision.going), *staying)
+
+
+def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
+    """Return the row for a guest that is failed over. Without *now*, the row is for the result and has no age."""
+    notes = []
+    if guest.back:
+        notes.append("the disks are rolled back to their last common replication snapshot")
+    if guest.destroyed_snapshots:
+        notes.append(f"the rollback destroys newer snapshots on {guest.target}: {', '.join(guest.destroyed_snapshots)}")
+    if guest.needs_rollback:
+        notes.append("the guest is not started and stays locked, because its snapshot rollback was interrupted")
+    if guest.unlock:
+        notes.append(f"the stale lock ({guest.unlock}) is removed")
+    notes += [*guest.stale, *guest.kept_writes, *(f"accepted: {risk.why}" for risk in guest.risks)]
+    if all(risk.code != NO_CAPACITY_AT_NEWEST_REPLICA for risk in guest.risks):
+        notes += [
+            f"{other.node} has a replica that is {other.newer} s newer but is not used: {other.why}"
+            for other in guest.rejected
+            if other.newer
+        ]
+    age = max(0, int(now) - guest.moment) if guest.moment and now else None
+    return GuestMove(
+        guest=guest.vmid,
+        name=guest.name,
+        source=lost,
+        target=guest.target,
+        copy_age=age,
+        lost=None if guest.needs_rollback and guest.moment is None else guest.lost,
+        starts=guest.start,
+        why="; ".join(notes),
+        rejected=_reasons(guest.rejected),
+        lost_at_most=guest.lost_at_most,
+    )
+
+
+def _reasons(rejected: Sequence[Rejected]) -> tuple[str, ...]:
+    return tuple(f"{other.node}: {other.why}" for other in rejected)

@@ -1,0 +1,57 @@
+"""Lead the guests that a failover cannot move, because they have no replica, to their newest backups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark, suggest
+from pvefleet.core.formatting import selector_for, span
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.agent.black_box import BLACK_BOX
+from pvefleet.facts.backup.backups import BACKUPS
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
+from pvefleet.features.failover.decide import FailoverOptions
+from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, known_states
+from pvefleet.features.guests.backup.restore_points import restore_points
+from pvefleet.features.guests.steps.gates import format_vmids
+
+READS = frozenset({BACKUPS, BLACK_BOX, HA})
+"""A listing can take minutes, so it is read only after the other guests have started, or if none can be moved."""
+
+
+def restore_advice(facts: ClusterFacts, options: FailoverOptions, vmids: Sequence[int]) -> Iterator[NextStep]:
+    """Yield which of the guests have a backup, and last the command that restores those."""
+    if not (vmids and facts.responding_nodes and all(BACKUPS in node.sections for node in facts.responding_nodes)):
+        return
+    points, lost = restore_points(facts, BACKUPS), options.lost
+    newest = {vmid: points.by_vmid[vmid][0].taken for vmid in vmids if vmid in points.by_vmid}
+    missing = [vmid for vmid in vmids if vmid not in newest]
+    gap = next((gap for gap in points.gaps if gap.node != lost), None)
+    if missing and gap:
+        text = f"no replica of {format_vmids(missing)}, and the backups are unknown: {gap.reason}. List them again"
+        yield pvefleet_step(text, f"{PROGRAM} guest.backups {selector_for(missing)}")
+    elif missing:
+        yield remark(f"no replica and no backup of {format_vmids(missing)} on the remaining nodes and their storages")
+        yield manual_step(f"repair {lost}, or move its disks to another server: they have the only copy")
+    if not newest:
+        return
+    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none), default=0.0)
+    age = f"{'up to ' if len(newest) > 1 else ''}{span(max(0.0, now - min(newest.values())))}"
+    yield remark(f"no replica of {format_vmids(list(newest))}; the newest backup is {age} old")
+    *later, first = _restore_commands(facts, options, list(newest))
+    yield from (pvefleet_step("restore the other guests afterwards", command) for command in later)
+    yield suggest(first)
+
+
+def _restore_commands(facts: ClusterFacts, options: FailoverOptions, vmids: Sequence[int]) -> list[str]:
+    """Return the restores that start the same guests as the failover would have. The most urgent is the last."""
+    if options.start is StartPolicy.WAS_RUNNING:
+        states = known_states(facts, options.lost)
+        groups = {
+            " --start onboot": [vmid for vmid in vmids if vmid not in states],
+            "": [vmid for vmid in vmids if vmid in states],
+        }
+    else:
+        groups = {"" if options.start is DEFAULT_START else f" --start {options.start}": list(vmids)}
+    return [f"{PROGRAM} guest.restore {selector_for(group)}{option}" for option, group in groups.items() if group]

@@ -1,0 +1,297 @@
+"""Recover a guest from a replica when its node is running but has lost the guest's disks.
+
+The node was reinstalled, or its pool has failed. There is nothing to migrate, and no failover applies because the node
+is not down. Instead, the guest's configuration is moved to the node that has its data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+
+from pvefleet.core.findings.failover import REPLICA_OF_UNKNOWN_GUEST
+from pvefleet.engine import attempts
+from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.steps import ActionStep, Revert, Step
+from pvefleet.engine.targets import Access, Target
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.features.failover import takeover_checks
+from pvefleet.features.failover.decision import Relocated, Risk
+from pvefleet.features.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
+from pvefleet.features.failover.jobs import jobs_to_disable
+from pvefleet.features.failover.takeover_steps import CONFIG_DIRECTORIES, disable_jobs_step, enable_jobs_step
+from pvefleet.features.guests.needs import Needs
+from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.features.guests.placement.target_node import TargetNode
+from pvefleet.features.guests.replicas.guest_age import known_since
+from pvefleet.features.guests.replicas.state import identity_doubt, replica_of
+from pvefleet.features.guests.steps import gates, guest_lanes, guest_state, start_stop
+from pvefleet.features.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
+from pvefleet.features.guests.steps.pending_imports import imports_into
+from pvefleet.features.guests.steps.state_deviations import GuestPromise
+from pvefleet.features.replication.steps import STEP_TIMEOUT
+from pvefleet.model import cluster_health
+from pvefleet.model.guests.inventory import guests_by_vmid
+from pvefleet.model.names import node_names
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target
+from pvefleet.model.replicas.target_only import Pool, pool_of
+from pvefleet.model.runs import detached_tasks as detached
+from pvefleet.model.verdict import MET, Verdict, unmet
+
+_SECONDS = 30.0
+_READS = frozenset({GUESTS, *REPLICA_READS})
+
+_ROLLBACK = f"""\
+{attempts.RECORD_SUCCESS_FUNCTION}
+[ -d /etc/pve/nodes ] || {{ echo "/etc/pve is not mounted, so the owner of guest $1 is unknown"; exit {REFUSED}; }}
+if ls /etc/pve/local/*/"$1.conf" >/dev/null 2>&1; then
+  echo "cannot roll back the disks: guest $1 is already on this node"
+  exit {REFUSED}
+fi
+record=$2
+shift 2
+for snapshot; do zfs rollback -r "$snapshot" || exit; done
+note_success "$record"
+"""
+_MOVE = """\
+cd /etc/pve/nodes && { [ ! -e "$1" ] || timeout 5 mv -n "$1" "$2"; } && [ ! -e "$1" ]
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaRecovery:
+    """A guest that is recovered from its replica.
+
+    Attributes:
+        source: the guest's own node, by its name in hosts.toml.
+        stopped: the replication jobs that stay disabled, because their target is the node that lost the disks or has a
+            newer replica.
+        held: the jobs that are disabled until the guest has moved.
+        importing: the guest's other replica nodes on which an import is pending.
+    """
+
+    guest: Relocated
+    source: str
+    stopped: tuple[str, ...]
+    held: tuple[str, ...]
+    importing: tuple[str, ...] = ()
+
+
+def promise_of(guest: Relocated) -> GuestPromise:
+    """Return the state in which a guest is left on the node that takes it over."""
+    return GuestPromise(guest.vmid, guest.type, guest.start, guest.target)
+
+
+def plan_replica_recovery(
+    facts: ClusterFacts,
+    view: ReplicationView,
+    guest: tuple[Needs, str],
+    target: TargetNode,
+    pools: Mapping[str, Pool | None],
+) -> ReplicaRecovery | str:
+    """Return how *guest*, given as its needs and its node, is recovered on *target*, or a clause saying why not.
+
+    The caller must obtain the operator's acceptance for the ``risks`` of the recovered guest.
+    """
+    wanted, source = guest
+    # If HA has recovered the guest on a node without its disks, the "replica" is the original, with the only current
+    # data. Its writes are therefore never rolled back.
+    copy = replica_of(wanted, target.pool, now=view.clock, replication_disabled=True) if target.pool else None
+    if copy is None or copy.problem or copy.synced_at is None:
+        cause = copy.problem if copy else "its ZFS pools could not be read"
+        return f"the guest's disks are missing on {source}, and {target.name} cannot run it: {cause}"
+    own_jobs = view.jobs_of(wanted.vmid)
+    copies = {job.target for job in own_jobs} - {source, target.name}
+    for name in sorted(copies | pools.keys() - {source, target.name}):
+        pool = pools.get(name)
+        if pool is None:
+            if name in copies:
+                return f"{name} could not be read and may have a newer replica"
+        elif (replica_of(wanted, pool, now=view.clock).synced_at or 0) > copy.synced_at:
+            return f"{name} has a newer replica; use --to {name}"
+    if copy.modified_datasets and copy.newer_datasets:
+        file = f"{CONFIG_DIRECTORIES[wanted.type]}/{wanted.vmid}.conf"
+        names = node_names(facts).cluster_names
+        datasets = " ".join(disk.dataset for disk in wanted.disks)
+        return (
+            f"the disks on {target.name} have data that is newer than their last common snapshot; if the guest last "
+            f"ran there, keep that data: mv /etc/pve/nodes/{names[source]}/{file} /etc/pve/nodes/{names[target.name]}/"
+            f"{file}; otherwise, roll each disk back to snapshot {copy.snapshot}, which discards that data, and repeat "
+            f"this command; first review the data on {target.name}: zfs list -r -t all -o name,written {datasets}"
+        )
+    is_job_target = any(effective_target(view, job) == target.name for job in own_jobs)
+    job_ids, since = [job.id for job in own_jobs], known_since(facts, guests_by_vmid(facts)[wanted.vmid])
+    doubt = identity_doubt(wanted, copy, target.name, is_job_target=is_job_target, jobs=job_ids, known_since=since)
+    going = Relocated(
+        vmid=wanted.vmid,
+        type=wanted.type,
+        name=wanted.name,
+        target=target.name,
+        moment=copy.synced_at,
+        lost=None,
+        disks=tuple(disk.dataset for disk in wanted.disks),
+        snapshot=copy.snapshot,
+        back=copy.newer_datasets,
+        start=not wanted.template,
+        order=None,
+        pause=0,
+        unlock="",
+        rejected=(),
+        risks=(Risk(REPLICA_OF_UNKNOWN_GUEST, doubt),) if doubt else (),
+    )
+    jobs = jobs_to_disable(facts, (going,))
+    importing = tuple(name for name in sorted(copies) if imports_into(facts, name, (wanted.vmid,)))
+    return ReplicaRecovery(with_rollback_after_import(facts, going), source, jobs.stopped, jobs.held, importing)
+
+
+def disks_are_missing(facts: ClusterFacts, *, node: str, disks: tuple[str, ...]) -> Verdict:
+    """Check that at least one of these disks is known to be missing on *node*."""
+    pool = pool_of(facts, node)
+    if pool is None:
+        return unmet(f"the ZFS pools of {node} could not be read")
+    return (
+        MET
+        if any(name not in pool.datasets for name in disks)
+        else unmet(f"the guest's disks are available on {node} again")
+    )
+
+
+def replica_is_intact(facts: ClusterFacts, *, guest: Relocated) -> Verdict:
+    """Check that the guest's target node still has the planned replica."""
+    pool = pool_of(facts, guest.target)
+    if pool is None:
+        return unmet(f"the ZFS pools of {guest.target} could not be read")
+    held = (pool.snapshots.get(name, ()) for name in guest.disks)
+    complete = all(any(snapshot.name == guest.snapshot for snapshot in snapshots) for snapshots in held)
+    return (
+        MET
+        if complete
+        else unmet(f"the replica of guest {guest.vmid} on {guest.target} has changed since the plan was made")
+    )
+
+
+def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_parallel: int) -> Iterator[Step]:
+    """Yield the steps: disable jobs, end imports, roll back disks, move the configuration, start the guest.
+
+    *names* are the cluster's names of the source node and the target node. *max_parallel* is the number of tasks that
+    may run on a node at the same time.
+    """
+    guest, through = recovery.guest, recovery.guest.target
+    if recovery.stopped:
+        yield disable_jobs_step(f"stop/{guest.vmid}", recovery.stopped, through=through)
+    resume = enable_jobs_step(f"resume/{guest.vmid}", recovery.held, through=through) if recovery.held else None
+    if resume:
+        yield disable_jobs_step(f"hold/{guest.vmid}", recovery.held, through=through, revert=Revert.in_lane(resume))
+    for node in (guest.target, *recovery.importing):
+        yield end_imports_step(node, (guest,), id=f"imports/{guest.vmid}/{node}", source=recovery.source)
+    if guest.back:
+        yield _rollback_step(recovery)
+    yield verify_replicas_step((guest,), id=f"replicas/{guest.vmid}", lost=recovery.source, since=guest.moment or 0)
+    yield _move_config_step(recovery, names)
+    if resume:
+        yield resume
+    if guest.start:
+        yield _start_step(recovery, max_parallel)
+
+
+def _rollback_step(recovery: ReplicaRecovery) -> ActionStep:
+    guest = recovery.guest
+    snapshots = [f"{dataset}@{guest.snapshot}" for dataset in guest.back]
+    record = takeover_checks.rollback_record(guest, "")
+    return ActionStep(
+        id=f"back/{guest.vmid}",
+        title=f"roll back the disks of guest {guest.vmid} on {guest.target} to their last common snapshot",
+        reads=frozenset({ZFS, TASKS}),
+        gate_reads=_READS,
+        gate=(
+            partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),
+            partial(gates.runs_nowhere_else, guests=(guest,)),
+            partial(gates.does_not_run, node=guest.target, vmid=guest.vmid),
+            partial(replica_is_intact, guest=guest),
+        ),
+        act=(
+            Command(
+                guest.target,
+                ("/bin/sh", "-c", _ROLLBACK, "pvefleet-back", str(guest.vmid), record, *snapshots),
+                _SECONDS * len(snapshots),
+                note="; ".join(f"zfs rollback -r {full}" for full in snapshots),
+                may_refuse=True,
+            ),
+        ),
+        targets=(Target(guest.vmid, Access.DISCARDS),),
+        done=(
+            partial(
+                takeover_checks.disks_rolled_back, node=guest.target, guests=(guest,), lost=recovery.source, key=""
+            ),
+        ),
+        timeout=STEP_TIMEOUT,
+    )
+
+
+def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> ActionStep:
+    guest = recovery.guest
+    old, new = (f"{name}/{CONFIG_DIRECTORIES[guest.type]}/{guest.vmid}.conf" for name in names)
+    writable = partial(cluster_health.is_pmxcfs_writable, node=guest.target)
+    back = ActionStep(
+        id=f"give/{guest.vmid}",
+        title=f"move the configuration of guest {guest.vmid} back to {recovery.source}",
+        reads=frozenset({GUESTS}),
+        gate_reads=frozenset({ZFS}),
+        gate=(writable, partial(takeover_checks.never_ran_on_target, guests=(guest,), lost=recovery.source)),
+        act=(_move(guest.target, new, old),),
+        targets=(Target(guest.vmid),),
+        done=(partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),),
+        timeout=STEP_TIMEOUT,
+    )
+    return ActionStep(
+        id=f"take/{guest.vmid}",
+        title=(
+            f"move the configuration of guest {guest.vmid} from {recovery.source} to "
+            f"{guest.target}, which has its replica"
+        ),
+        reads=frozenset({GUESTS}),
+        gate_reads=_READS,
+        gate=(
+            writable,
+            partial(gates.is_quorate_and_owners_agree, node=guest.target),
+            partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),
+            partial(gates.does_not_run, node=recovery.source, vmid=guest.vmid),
+            partial(gates.runs_nowhere_else, guests=(guest,)),
+            partial(disks_are_missing, node=recovery.source, disks=guest.disks),
+            partial(replica_is_intact, guest=guest),
+        ),
+        act=(_move(guest.target, old, new),),
+        targets=(Target(guest.vmid),),
+        done=(partial(gates.no_longer_owns, node=recovery.source, vmids=(guest.vmid,)),),
+        timeout=STEP_TIMEOUT,
+        revert=Revert.on_undo(back),
+    )
+
+
+def _move(through: str, old: str, new: str) -> Command:
+    argv = ("/bin/sh", "-c", _MOVE, "pvefleet-move", old, new)
+    return Command(through, argv, _SECONDS, note=f"in /etc/pve/nodes: mv -n {old} {new}")
+
+
+def _start_step(recovery: ReplicaRecovery, max_parallel: int) -> ActionStep:
+    guest = recovery.guest
+    place = PlacedGuest(guest.vmid, guest.type, guest.target)
+    task_ended = partial(detached.queued_task_succeeded, node=guest.target, task=place.task)
+    as_promised = partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest))
+    return start_stop.start_step(
+        (start_stop.plain_start(place, max_parallel=max_parallel),),
+        id=f"start/{guest.vmid}",
+        title=f"start guest {guest.vmid} on {guest.target}",
+        reads=guest_state.READS | guest_lanes.READS,
+        gate=(
+            partial(gates.is_quorate_and_owners_agree, node=guest.target),
+            partial(gates.no_longer_owns, node=recovery.source, vmids=(guest.vmid,)),
+        ),
+        done=(partial(gates.arrived_on_target, guest=guest, runs=True),),
+        settled=(as_promised,),
+        timeout=TASK_SECONDS,
+    )

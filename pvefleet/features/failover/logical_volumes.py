@@ -1,0 +1,44 @@
+"""The LVM part of ``guest.salvage``. A logical volume is named by its path, ``/dev/GROUP/NAME``."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from itertools import count
+
+from parsers.storage_cfg import Storage
+from pvefleet.core.storage.naming import base_name
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
+from pvefleet.model.verdict import MET, Verdict, unmet
+
+
+def listed_names(facts: ClusterFacts, node: str, storage: str) -> frozenset[str] | None:
+    """Return the names of the volumes on a local storage of *node*, or None if the storage was not listed."""
+    seen = facts.node(node)[LOCAL_VOLUMES].or_else({}).get(storage)
+    return seen.or_none if seen else None
+
+
+def new_paths(disk: str, storage: Storage, existing: Collection[str]) -> dict[str, str]:
+    """Return the new path of *disk* and of each of its snapshots, by the present path.
+
+    Proxmox VE finds snapshots by name, and would delete them together with the next disk of that name.
+    """
+    names = (disk, *sorted(name for name in existing if name.startswith(f"snap_{disk}_")))
+    prefixes = (f"salvage-{number}-" for number in count())
+    prefix = next(prefix for prefix in prefixes if all(prefix + name not in existing for name in names))
+    group = f"/dev/{storage.get('vgname')}"
+    return {f"{group}/{name}": f"{group}/{prefix}{name}" for name in names}
+
+
+def check_paths(
+    facts: ClusterFacts, node: str, *, present: Iterable[tuple[str, str]] = (), absent: Iterable[tuple[str, str]] = ()
+) -> Verdict:
+    """Check which logical volumes exist on *node*. Each is given as its storage and its path."""
+    for should_exist, volumes in ((True, present), (False, absent)):
+        for storage, path in volumes:
+            names = listed_names(facts, node, storage)
+            if names is None:
+                return unmet(f"storage {storage} on {node} could not be listed")
+            if (base_name(path) in names) != should_exist:
+                return unmet(f"logical volume {path} {'does not exist' if should_exist else 'exists'} on {node}")
+    return MET

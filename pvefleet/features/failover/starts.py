@@ -1,0 +1,138 @@
+"""Which guests a failover starts, and what is known or assumed about their state before the failure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from enum import StrEnum
+
+from pvefleet.core.formatting import selector_for, span
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.failover.decision import Relocated
+from pvefleet.features.guests.backup.other_site import site_held_for
+from pvefleet.features.guests.needs import Needs
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.features.guests.steps.downtime import impact_line
+from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.nodes.black_box import STALE_SECONDS, last_seen_at, last_seen_guests
+
+
+class StartPolicy(StrEnum):
+    """Which of the guests that are moved are started."""
+
+    ONBOOT = "onboot"
+    """The guests that would have started with their node."""
+    WAS_RUNNING = "was-running"
+    """The guests that the black box last saw running. ``onboot`` decides for a guest that it does not list."""
+    UNLESS_STOPPED = "unless-stopped"
+    """The same, but a guest that the black box does not list is assumed to have been running."""
+    ALL = "all"
+    NONE = "none"
+
+
+DEFAULT_START = StartPolicy.UNLESS_STOPPED
+
+
+@cached_per_facts
+def known_states(facts: ClusterFacts, lost: str) -> Mapping[int, bool]:
+    """Return whether each guest was running on the node *lost*, for the guests whose state the black box has.
+
+    If the node outlived its record for long, a guest that was stopped then may have been started since.
+    """
+    guests = last_seen_guests(facts, lost).values()
+    if guests and _has_outlived_record(facts, lost):
+        return {guest.vmid: True for guest in guests if guest.was_running}
+    return {guest.vmid: guest.was_running for guest in guests if guest.was_running or guest.state == "stopped"}
+
+
+def _has_outlived_record(facts: ClusterFacts, lost: str) -> bool:
+    """Compare the record with the node's last LRM status. The node's own clock dates both."""
+    recorded = last_seen_at(facts, lost) or 0.0
+    statuses = (lrm.status for lrm in build_ha_model(facts).lrms if lrm.name == lost and lrm.status)
+    return any((status.timestamp or 0) - recorded > STALE_SECONDS for status in statuses)
+
+
+@cached_per_facts
+def forecast_states(facts: ClusterFacts, node: str) -> Mapping[int, bool]:
+    """Return what :func:`known_states` would return if *node* failed now."""
+    responding = facts.responding_node(node)
+    if responding is None:
+        return known_states(facts, node)
+    if responding.agent is None:
+        return {}
+    guests = (guest for guest in guest_inventory(facts).guests if guest.node == node)
+    return {guest.vmid: guest.state is not GuestState.STOPPED for guest in guests}
+
+
+def is_wanted_running(policy: StartPolicy, guest: Needs, was_running: bool | None, *, may_be_held: bool) -> bool:
+    """Return whether *policy* selects a guest that is no HA resource. *was_running* is None if that is unknown."""
+    if policy not in (StartPolicy.WAS_RUNNING, StartPolicy.UNLESS_STOPPED):
+        return guest.onboot
+    if policy is StartPolicy.WAS_RUNNING:
+        return guest.onboot if was_running is None else was_running
+    if may_be_held or guest.lock == "suspended":
+        # A hold turns onboot off, and a hibernated VM was not running.
+        return guest.onboot and was_running is not False
+    return was_running is not False
+
+
+def start_notes(
+    facts: ClusterFacts, policy: StartPolicy, lost: str, guests: Sequence[Relocated], *, selector: str, now: float
+) -> Iterator[str]:
+    """Yield the lines of a plan that say what the starts rest on, and why and until when other guests stay stopped."""
+    states, recorded = known_states(facts, lost), last_seen_at(facts, lost)
+    if policy in (StartPolicy.WAS_RUNNING, StartPolicy.UNLESS_STOPPED) and recorded is not None:
+        yield f"guests start by a black box record that is {span(max(0.0, now - recorded))} old"
+    elif policy is StartPolicy.WAS_RUNNING:
+        yield f"no black box record of {lost} was read; using onboot instead"
+    if policy is StartPolicy.UNLESS_STOPPED:
+        assumed = [guest for guest in guests if guest.start and not guest.ha and guest.vmid not in states]
+        yield from _assumption_notes(assumed, selector, is_only_guest=len(guests) == 1)
+    by_reason: dict[str, list[Relocated]] = {}
+    for guest in guests:
+        if not guest.start:
+            by_reason.setdefault(_why_not_started(facts, policy, guest, states.get(guest.vmid)), []).append(guest)
+    for reason, stopped in by_reason.items():
+        yield from impact_line(f"moved but not started ({reason})", stopped)
+    if later := [guest.vmid for stopped in by_reason.values() for guest in stopped if not guest.needs_rollback]:
+        command = f"{PROGRAM} guest.start {selector_for(sorted(later))}"
+        yield f"to start {'it' if len(later) == 1 else 'them'} afterwards: {command}"
+
+
+def all_labels(guests: Mapping[int, str]) -> str:
+    """Name every one of the *guests*, which has their types by VMID."""
+    return ", ".join(f"{TYPE_LABELS[kind]} {vmid}" for vmid, kind in sorted(guests.items()))
+
+
+def _assumption_notes(assumed: Sequence[Relocated], selector: str, *, is_only_guest: bool) -> Iterator[str]:
+    """Yield the guests that are assumed to have been running, and how to prevent their start."""
+    if not assumed:
+        return
+    labels = all_labels({guest.vmid: guest.type for guest in assumed})
+    yield f"assumed to have been running (no black box record): {labels}"
+    if is_only_guest:
+        yield f"if it was stopped on purpose, use --start {StartPolicy.NONE}"
+    else:
+        example = shlex.quote(f"{selector},-{min(guest.vmid for guest in assumed)}")
+        yield f"exclude any that was stopped on purpose, as in --guests {example}"
+
+
+def _why_not_started(facts: ClusterFacts, policy: StartPolicy, guest: Relocated, was_running: bool | None) -> str:
+    if guest.needs_rollback:
+        return "interrupted rollback"
+    if guest.lacks_to_start:
+        return "missing a device, file or key"
+    if site_held_for(facts, guest.vmid) or guest.vmid in held_guests(facts).or_else(()):
+        return "held"
+    if policy is StartPolicy.NONE:
+        return "--start none"
+    if guest.ha:
+        return "stopped in HA"
+    if was_running is False and policy is not StartPolicy.ONBOOT:
+        return "stopped before the failure"
+    return "onboot is not set"

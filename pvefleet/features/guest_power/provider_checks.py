@@ -1,0 +1,44 @@
+"""What stopping or rebooting a guest means for the storages and the QDevice that the guest provides."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.guest_power.premise import Action
+from pvefleet.features.guests.provider_findings import (
+    planned_quorum_findings,
+    planned_storage_findings,
+    planned_storage_impact,
+    running_dependents,
+)
+from pvefleet.features.guests.providers import Outage, outage_of
+from pvefleet.features.guests.startup import start_rank, startup_of
+from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.inventory import guests_by_vmid
+
+
+def outage_findings(facts: ClusterFacts, vmids: Collection[int], action: Action) -> Iterator[Finding]:
+    """Yield the findings about what goes down if *action* is applied to the guests *vmids*."""
+    outage, dependents = _outage(facts, vmids, action)
+    yield from planned_storage_findings(outage, dependents)
+    yield from planned_quorum_findings(facts, outage)
+
+
+def outage_impact(facts: ClusterFacts, vmids: Collection[int], action: Action) -> tuple[str, ...]:
+    """Return the line of the plan that names the guests whose storage goes down."""
+    return planned_storage_impact(_outage(facts, vmids, action)[1])
+
+
+def _outage(facts: ClusterFacts, vmids: Collection[int], action: Action) -> tuple[Outage, list[Guest]]:
+    if not (action.powers_off or action is Action.REBOOT):
+        return Outage({}, None), []
+    outage, guests = outage_of(facts, vmids=vmids), guests_by_vmid(facts)
+    if not outage.storages:
+        return outage, []
+    # Guests are stopped in the reverse of their startup order. A rebooted guest is running again afterwards.
+    ranks = {vmid: start_rank(startup_of(guests[vmid].conf).order) for vmid in vmids}
+    first_provider = max(ranks[provider.vmid] for provider in outage.storages.values() if provider.vmid in ranks)
+    stopped = {vmid for vmid, rank in ranks.items() if action.powers_off and rank > first_provider}
+    return outage, running_dependents(facts, outage, stopped)

@@ -1,0 +1,315 @@
+"""Hold guests whose disks are not verified, and release them.
+
+Nothing acts on a held guest by itself: its HA resource is ``ignored``, ``onboot`` is off, its replication jobs are
+disabled, and backup jobs omit it. The previous values are recorded in /etc/pve, so any workstation can put them back.
+A hold neither stops a running guest nor interrupts a running replication or backup.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from functools import partial
+from typing import Unpack
+
+from pvefleet.core.formatting import listed
+from pvefleet.core.node_runtime.programs import python_program
+from pvefleet.engine.commands import Command
+from pvefleet.engine.consequences import Consequences, ResourceUpdate
+from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume
+from pvefleet.engine.targets import guest_targets
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS, RECORD, HeldGuest
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
+from pvefleet.features.guests.backup.hold_program import LOCKS
+from pvefleet.features.guests.owed import ended_holds
+from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
+from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.guests.inventory import guests_by_vmid
+from pvefleet.model.ha.state import build_ha_model, is_natively_disarmed
+from pvefleet.model.verdict import MET, Check, Verdict, unmet
+
+READS = frozenset({HELD_GUESTS})
+KEEP_HA = "ha"
+"""In the *keep* of a release: leave the HA resource ``ignored``."""
+_COMMAND_TIMEOUT = 110.0
+"""Less than the 120 s after which a cluster lock expires."""
+_UNREAD = unmet(f"{RECORD} could not be read")
+
+
+@dataclass(frozen=True, slots=True)
+class HeldFor:
+    """The other cluster for which guests are held.
+
+    Attributes:
+        taken: when the backup was taken from which the guest is restored; 0 if the guests are shut down instead.
+        onboot: the release sets ``onboot``, although the guest has no such setting yet.
+        is_stopped: the guests are off, so the hold records the current time as that of their last write.
+    """
+
+    name: str
+    taken: int = 0
+    onboot: bool = False
+    is_stopped: bool = True
+
+
+def _record_on(facts: ClusterFacts, node: str) -> Mapping[int, HeldGuest] | None:
+    return next((member[HELD_GUESTS].or_none for member in facts.responding_nodes if member.name == node), None)
+
+
+def are_held(facts: ClusterFacts, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
+    """Check that the copy of /etc/pve on *node* records a complete hold for these guests, last made *by* if given."""
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    # A guest may be held before it has a configuration, but the hold of an earlier guest with its VMID does not count.
+    ended = ended_holds(facts)
+    held = {vmid: guest for vmid, guest in held.items() if not (vmid in ended and vmid in guests_by_vmid(facts))}
+    pending = [vmid for vmid in vmids if vmid not in held or not held[vmid].complete or by not in ("", held[vmid].by)]
+    return unmet(f"no hold is recorded for {format_vmids(pending)}") if pending else MET
+
+
+def are_held_for(facts: ClusterFacts, *, node: str, vmids: Sequence[int], site: HeldFor) -> Verdict:
+    """Check that the copy of /etc/pve on *node* records that these guests are held for *site*."""
+    held = _record_on(facts, node) or {}
+    recorded = {
+        vmid: (guest.site, guest.data_time if guest.from_backup else 0, bool(guest.data_time))
+        for vmid, guest in held.items()
+    }
+    pending = [vmid for vmid in vmids if recorded.get(vmid) != (site.name, site.taken, site.is_stopped)]
+    return unmet(f"no hold for {site.name} is recorded for {format_vmids(pending)}") if pending else MET
+
+
+def are_released(facts: ClusterFacts, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
+    """Check that the copy of /etc/pve on *node* records no hold for these guests, except for *keep*."""
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    pending = [vmid for vmid in vmids if vmid in held and not _holds_only(held[vmid], keep)]
+    return unmet(f"a hold is still recorded for {format_vmids(pending)}") if pending else MET
+
+
+def _holds_only(guest: HeldGuest, keep: Sequence[str]) -> bool:
+    parts = {*guest.replication_jobs, *([KEEP_HA] if guest.ha_state else [])}
+    return guest.released and bool(parts) and parts <= set(keep) and not (guest.onboot or guest.backup_jobs)
+
+
+def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
+    """Check that the CRM has dropped these guests. Until then, an LRM may still start them."""
+    ha = build_ha_model(facts)
+    if not ha.resources.is_read or ha.files is None or ha.files.manager.problem:
+        return unmet("the HA configuration (/etc/pve/ha) could not be read")
+    resources, disarm = ha.resources.value, ha.manager.disarm if ha.manager else None
+    # A disarmed CRM drops no resource. pvefleet.features.ha.keep_stopped protects the guests when HA is armed.
+    services = () if disarm and disarm.state == "disarmed" and is_natively_disarmed(ha) else ha.services
+
+    def is_managed(sid: str) -> bool:
+        return sid in services or (sid in resources and resources[sid].state != "ignored")
+
+    pending = [vmid for vmid in vmids if is_managed(f"vm:{vmid}") or is_managed(f"ct:{vmid}")]
+    return unmet(f"HA still manages {format_vmids(pending)}") if pending else MET
+
+
+def release_loses_no_data(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+    """Check the replication jobs that the release of a guest enables. *facts* must also hold the replicas."""
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    return reenabling_loses_no_data(facts, jobs=held[vmid].replication_jobs if vmid in held else ())
+
+
+def _argv(action: str, detail: str, vmids: Sequence[int]) -> tuple[str, ...]:
+    program = python_program("pvefleet.features.guests.backup.hold_program")
+    return ("python3", "-I", "-S", "-c", program, "/etc/pve", action, detail, *map(str, vmids))
+
+
+def hold_command(node: str, vmids: Sequence[int], *, by: str, site: HeldFor | None = None) -> Command:
+    """Return the command that holds guests of any node. It can be repeated, and keeps the values recorded first."""
+    note = f"disable HA, onboot, replication and backups of {format_vmids(vmids)}"
+    detail = f"{by} {json.dumps(asdict(site))}" if site else by
+    return Command(node, _argv("hold", detail, vmids), _COMMAND_TIMEOUT, note=note)
+
+
+def release_command(node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Command:
+    """Return the command that releases guests. It skips guests that are not held."""
+    note = f"put back the settings from before the hold of {format_vmids(vmids)}"
+    note += f", except {listed(keep)}" if keep else ""
+    return Command(node, _argv("release", " ".join(keep), vmids), _COMMAND_TIMEOUT, note=note)
+
+
+def hold_step(
+    node: str,
+    vmids: Sequence[int],
+    *,
+    id: str,
+    by: str,
+    gate: Sequence[Check] = (),
+    site: HeldFor | None = None,
+    title: str = "",
+    reads: Reads = frozenset(),
+    gate_reads: Reads = frozenset(),
+    before: Sequence[Command] = (),
+    done: Sequence[Check] = (),
+    is_renewal: bool = False,
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
+    """Return the step that holds guests through the quorate *node*, and waits until HA has dropped them.
+
+    A guest needs no configuration to be held.
+
+    Args:
+        by: the procedure's name.
+        before, done: further commands that run first, and further checks, which need the sections *reads*.
+        is_renewal: the guests are already held, so only the time in the record changes.
+    """
+    for_site = (partial(are_held_for, node=node, vmids=vmids, site=site),) if site else ()
+    command = hold_command(node, vmids, by=by, site=site)
+    if is_renewal:
+        command = replace(command, note="write the time to the record of held guests")
+    return ActionStep(
+        id=id,
+        title=title or f"disable HA, onboot, replication and backups of {format_vmids(vmids)}",
+        reads=READS | {HA} | reads,
+        gate_reads=gate_reads,
+        gate=(partial(is_pmxcfs_writable, node=node), *gate),
+        act=(*before, command),
+        targets=guest_targets(vmids),
+        done=(
+            partial(are_held, node=node, vmids=vmids, by=by),
+            *for_site,
+            partial(are_ignored_by_ha, vmids=vmids),
+            *done,
+        ),
+        timeout=180.0,
+        on_resume=OnResume.TRUST_JOURNAL,
+        cfs_locks=LOCKS,
+        **options,
+    )
+
+
+def release_step(
+    node: str,
+    vmids: Sequence[int],
+    *,
+    id: str,
+    gate: Sequence[Check] = (),
+    keep: Sequence[str] = (),
+    title_suffix: str = "",
+    gate_reads: Reads = frozenset(),
+    before: Sequence[Command] = (),
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
+    """Return the step that releases guests through the quorate *node*. HA then starts those that it should run.
+
+    *keep* has :data:`KEEP_HA` and the IDs of replication jobs that stay held. The commands *before* run first.
+    """
+    sids = () if KEEP_HA in keep else (f"{kind}:{vmid}" for vmid in vmids for kind in ("vm", "ct"))
+    return ActionStep(
+        id=id,
+        title=f"restore HA, onboot, replication and backups of {format_vmids(vmids)}{title_suffix}",
+        reads=READS,
+        gate_reads=gate_reads,
+        gate=(partial(is_pmxcfs_writable, node=node), *gate),
+        act=(*before, release_command(node, vmids, keep)),
+        targets=guest_targets(vmids),
+        consequences=Consequences(resources=tuple(ResourceUpdate(sid, "started", if_present=True) for sid in sids)),
+        done=(partial(are_released, node=node, vmids=vmids, keep=keep),),
+        timeout=20.0,
+        cfs_locks=LOCKS,
+        **options,
+    )
+
+
+def discard_step(node: str, vmids: Sequence[int], *, gone: Sequence[int], id: str) -> ActionStep:
+    """Return the step that ends holds and puts back only the backup jobs. *gone* are the guests that were destroyed."""
+    argv = _argv("discard", " ".join(map(str, gone)), vmids)
+    return ActionStep(
+        id=id,
+        title=f"end the hold of {format_vmids(vmids)} and restore the backup jobs",
+        reads=READS,
+        gate=(partial(is_pmxcfs_writable, node=node),),
+        act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update the backup jobs and {RECORD}"),),
+        targets=guest_targets(vmids),
+        done=(partial(are_released, node=node, vmids=vmids),),
+        timeout=20.0,
+        atomic=True,
+        cfs_locks=LOCKS,
+    )
+
+
+def stand_ins_step(node: str, jobs: Sequence[str]) -> ActionStep:
+    """Return the step that backs up the other guests of these backup *jobs*, which holds have disabled."""
+    return ActionStep(
+        id="stand-ins",
+        title=f"add backup jobs for the guests of {listed(jobs)} that are not held",
+        reads=READS,
+        gate=(),
+        act=(Command(node, _argv("stand-ins", "", ()), _COMMAND_TIMEOUT, note=f"update the backup jobs and {RECORD}"),),
+        done=(partial(_have_stand_ins, node=node),),
+        timeout=20.0,
+        atomic=True,
+        cfs_locks=LOCKS,
+    )
+
+
+def _have_stand_ins(facts: ClusterFacts, *, node: str) -> Verdict:
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    pending = [vmid for vmid, guest in held.items() if guest.lacks_stand_ins]
+    return unmet(f"the hold of {format_vmids(pending)} still stops the backups of other guests") if pending else MET
+
+
+def missing_options_step(node: str, options: Mapping[int, Sequence[str]]) -> ActionStep:
+    """Return the step that records the options which the configurations of these held guests lack."""
+    argv = _argv("missing-options", json.dumps(dict(options)), ())
+    return ActionStep(
+        id="missing-options",
+        title=f"record the missing options of {format_vmids(sorted(options))}",
+        reads=READS,
+        gate=(),
+        act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update {RECORD}"),),
+        done=(partial(_have_missing_options, node=node, vmids=tuple(options)),),
+        timeout=20.0,
+        atomic=True,
+        on_resume=OnResume.TRUST_JOURNAL,
+        cfs_locks=LOCKS,
+    )
+
+
+def _have_missing_options(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    pending = [vmid for vmid in vmids if vmid in held and not held[vmid].missing_options]
+    return unmet(f"the missing options of {format_vmids(pending)} are not recorded") if pending else MET
+
+
+def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
+    """Return the step after which the release of these held guests sets ``onboot``."""
+    return ActionStep(
+        id=id,
+        title=f"record that {format_vmids(vmids)} must get onboot back when released",
+        reads=READS | {GUEST_CONFIGS},
+        gate=(),
+        act=(Command(node, _argv("onboot", "", vmids), _COMMAND_TIMEOUT, note=f"update {RECORD}"),),
+        done=(partial(_get_onboot, node=node, vmids=vmids),),
+        timeout=20.0,
+        atomic=True,
+        cfs_locks=LOCKS,
+    )
+
+
+def _get_onboot(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+    held, guests = _record_on(facts, node), guests_by_vmid(facts)
+    if held is None:
+        return _UNREAD
+    for vmid in vmids:
+        conf = guests[vmid].conf if vmid in guests else None
+        if not ((vmid in held and held[vmid].onboot) or (conf and conf.get("onboot") == "1")):
+            return unmet(f"neither guest {vmid} nor its hold has onboot")
+    return MET

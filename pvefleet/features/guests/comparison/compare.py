@@ -1,0 +1,155 @@
+"""Compare the guest configurations with the volumes, backups and processes that exist.
+
+A configuration that comes from a backup, or from a node that was away, lacks what happened since. Every change that
+releases, starts or replicates guests after such a gap calls :func:`compare_with_config`. It compares the parts that the
+poll has requested, so each caller chooses the cost. With :data:`standby.READS`, it includes the declared standbys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from pvefleet.facts.backup.backups import BACKUP_LIST, RestorePoint
+from pvefleet.facts.backup.node_restore import REBUILD
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.section import Section
+from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
+from pvefleet.features.guests.backup import standby
+from pvefleet.features.guests.comparison import disks
+from pvefleet.features.guests.comparison.model import Archives, Comparison, Difference, Discrepancy, Doubt, Instance
+from pvefleet.features.guests.comparison.staleness import (
+    awaits_verification,
+    is_from_rebuild,
+    listed_backups,
+    newer_backup,
+)
+from pvefleet.features.guests.comparison.volumes import VolumeListing, list_volumes
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import membership
+from pvefleet.model.nodes.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster
+
+INSTANCE_READS: frozenset[Section] = frozenset({GUESTS, GUEST_CONFIGS, HELD_GUESTS})
+"""The sections with which the running instances are compared."""
+VOLUME_READS = INSTANCE_READS | {REPLICATION_CONFIG, GUEST_VOLUMES, REBUILD}
+"""The sections with which the volumes are compared too."""
+READS = VOLUME_READS | {BACKUP_LIST}
+"""The sections for the whole comparison. Listing the backups is too slow for a gate."""
+
+
+def compare_with_config(facts: ClusterFacts, *, archives: Archives | None = None) -> Comparison:
+    """Return what the guest configurations do not explain, and what could not be read.
+
+    Args:
+        archives: the configurations inside :func:`backups_to_read`, if the caller has read them.
+    """
+    found = _without_archives(facts)
+    if archives is None:
+        return found
+    by_vmid = _by_vmid([*found.discrepancies, *_compare_archives(facts, archives)])
+    return replace(found, by_vmid=by_vmid, archives=archives)
+
+
+def backups_to_read(facts: ClusterFacts) -> list[RestorePoint]:
+    """Return the backups whose configuration is newer than that in /etc/pve. *facts* must hold READS."""
+    guests = guests_by_vmid(facts)
+    vmids = (vmid for vmid in listed_backups(facts).by_vmid if vmid not in guests or is_from_rebuild(facts, vmid))
+    return [point for vmid in vmids if (point := newer_backup(facts, vmid))]
+
+
+@cached_per_facts
+def _without_archives(facts: ClusterFacts) -> Comparison:
+    has_volumes = all(GUEST_VOLUMES in node.sections for node in facts.nodes)
+    listing = list_volumes(facts) if has_volumes else VolumeListing({}, ())
+    doubts = [*_unread_nodes(facts), *_unread_configs(facts), *listing.doubts]
+    for name, reason in standby.unread_standbys(facts).items():
+        doubts.append(Doubt(name, f"the standby {name} was not compared: {reason}", cluster=name))
+    unread = {doubt.subject for doubt in doubts}
+    gaps = (Doubt(gap.storage or gap.node, gap.reason, gap.node) for gap in listed_backups(facts).gaps)
+    doubts += (gap for gap in gaps if gap.subject not in unread)
+    discrepancies = [*_second_instances(facts), *(_compare_data(facts, listing) if has_volumes else ())]
+    return Comparison(_by_vmid(discrepancies), tuple(doubts), _instances(facts), listing.by_vmid)
+
+
+def _by_vmid(discrepancies: list[Discrepancy]) -> Mapping[int, tuple[Discrepancy, ...]]:
+    by_vmid: dict[int, list[Discrepancy]] = {}
+    for discrepancy in discrepancies:
+        by_vmid.setdefault(discrepancy.vmid, []).append(discrepancy)
+    return {vmid: tuple(by_vmid[vmid]) for vmid in sorted(by_vmid)}
+
+
+def _compare_data(facts: ClusterFacts, listing: VolumeListing) -> Iterator[Discrepancy]:
+    if not guest_inventory(facts).known:
+        return
+    guests, held = guests_by_vmid(facts), held_guests(facts).or_else({})
+    for vmid in {*listing.by_vmid, *listed_backups(facts).by_vmid}:
+        guest, volumes = guests.get(vmid), listing.by_vmid.get(vmid, ())
+        if vmid in held and not (held[vmid].released or held[vmid].site or awaits_verification(facts, vmid)):
+            continue  # An unfinished restore of the guest reports its own volumes.
+        if guest is None:
+            yield from disks.data_without_config(facts, vmid, volumes)
+        # A task creates volumes before it records them.
+        elif guest.conf and not guest.outside and (not guest.has_running_task or awaits_verification(facts, vmid)):
+            yield from disks.unexplained_volumes(facts, guest, volumes)
+
+
+def _compare_archives(facts: ClusterFacts, archives: Archives) -> Iterator[Discrepancy]:
+    for point in backups_to_read(facts):
+        guest, seen = guests_by_vmid(facts).get(point.vmid), archives.get(point.volid)
+        if guest is None or guest.conf is None:
+            continue
+        if seen and seen.or_none:
+            yield from disks.newer_config(facts, guest, guest.conf, point, seen.value)
+        else:
+            cause = f": {seen.problem.message}" if seen and seen.problem else ""
+            reason = f"the configuration in the newer backup {point.volid} could not be read{cause}"
+            yield Discrepancy(point.vmid, Difference.NEWER_CONFIG, reason, point.nodes[0], volume=point.volid)
+
+
+def _instances(facts: ClusterFacts) -> Mapping[int, tuple[Instance, ...]]:
+    outside, found = hosts_outside_cluster(facts), dict[int, tuple[Instance, ...]]()
+    for node in facts.responding_nodes:
+        processes = node[GUESTS].processes.or_none
+        for vmid in processes.with_process if processes else ():
+            found[vmid] = (*found.get(vmid, ()), Instance(vmid, node.name, node.name in outside))
+    return found
+
+
+def _second_instances(facts: ClusterFacts) -> Iterator[Discrepancy]:
+    inventory, guests = guest_inventory(facts), guests_by_vmid(facts)
+    running = {(vmid, node) for vmid, nodes in inventory.running_twice for node in nodes}
+    for vmid, node in sorted(running.union(inventory.running_unowned)):
+        if vmid not in guests or guests[vmid].node != node:
+            yield Discrepancy(vmid, Difference.SECOND_INSTANCE, f"guest {vmid} is running on {node}", node)
+    for pair in standby.second_instances(facts):
+        kind = Difference.SECOND_INSTANCE if pair.copy.is_active else Difference.NEWER_DISK
+        yield Discrepancy(pair.original.vmid, kind, pair.description, cluster=pair.standby.cluster)
+
+
+def _unread_nodes(facts: ClusterFacts) -> Iterator[Doubt]:
+    """Yield the nodes that may have a guest's volumes or run it, although no listing shows that."""
+    outside, peers = hosts_outside_cluster(facts), {peer.name for peer in membership(facts).peers}
+    for name in sorted(peers.difference(node.name for node in facts.nodes)):
+        yield Doubt(name, f"{name} was not read, because it is not in hosts.toml", name)
+    for node in facts.nodes:
+        if not node.responded:
+            if node.name in peers or not peers:
+                yield Doubt(node.name, f"{node.name} is unreachable", node.name)
+        elif node.name in outside and node.name in peers:
+            yield Doubt(node.name, f"{node.name} {STANDING_DESCRIPTIONS[outside[node.name]]}", node.name)
+        elif node.has(GUESTS) and not node[GUESTS].processes.is_read:
+            yield Doubt(node.name, f"the running guests on {node.name} could not be read", node.name)
+
+
+def _unread_configs(facts: ClusterFacts) -> Iterator[Doubt]:
+    if not guest_inventory(facts).known:
+        yield Doubt("/etc/pve", "the guests could not be listed")
+    seen = [found for node in facts.responding_nodes if (found := node.get(REBUILD))]
+    if seen and all(found.problem for found in seen):
+        yield Doubt("/etc/pve", f"{seen[0].source} could not be read")

@@ -1,0 +1,162 @@
+"""Compare the volumes and backups of one VMID with its configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from parsers.guest_conf import GuestConf
+from parsers.storage_cfg import Storage
+from pvefleet.facts.backup.archive_configs import ArchiveConfig, ArchiveDisk, DiskContent
+from pvefleet.facts.backup.backups import RestorePoint
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.guests.backup.restore_tests import guest_identity
+from pvefleet.features.guests.comparison.model import Difference, Discrepancy, GuestVolume
+from pvefleet.features.guests.comparison.staleness import (
+    awaits_verification,
+    listed_backups,
+    newer_backup,
+    recent_rebuild,
+)
+from pvefleet.features.guests.comparison.volumes import VolumeKey, list_volumes, referenced_keys, volume_key
+from pvefleet.features.guests.volume_users import users_of
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.inventory import guests_by_vmid
+from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.replicas.volumes import disk_volumes, first_volume
+
+
+def storages_of(facts: ClusterFacts) -> Mapping[str, Storage]:
+    """Return the storages by ID; none if storage.cfg was not read."""
+    return replication_view(facts).storages.or_else({})
+
+
+@cached_per_facts
+def configured_keys(facts: ClusterFacts, vmid: int) -> set[VolumeKey]:
+    """Return the volumes that the configuration of a guest refers to."""
+    conf = guests_by_vmid(facts)[vmid].conf
+    return referenced_keys(conf, storages_of(facts)) if conf else set()
+
+
+def _is_in_use(facts: ClusterFacts, volume: GuestVolume) -> bool:
+    """Check whether any guest that can reach the volume refers to it."""
+    for user in users_of(facts, volume.volid):
+        keys = configured_keys(facts, user.vmid)
+        # A path such as /dev/zvol/rpool/data/vm-100-disk-0 names no storage.
+        is_referenced = volume.key in keys or all(key[-1] != volume.key[-1] for key in keys)
+        if is_referenced and volume.is_visible_on(user.node):
+            return True
+    return False
+
+
+def _is_contained(copy: GuestVolume, own: GuestVolume) -> bool:
+    """Check whether *copy* is a replica that has no data beyond that of *own*. Any tool may have made it."""
+    if copy.has_changed or not copy.snapshots:
+        return False
+    return copy.snapshots[-1] in own.snapshots or (copy.key == own.key and 0 < copy.replicated_at < own.replicated_at)
+
+
+def missing_disks(facts: ClusterFacts, guest: Guest, volumes: Sequence[GuestVolume]) -> set[VolumeKey]:
+    """Return the guest's attached disks that are known not to exist on its node."""
+    complete, volids = list_volumes(facts).complete, disk_volumes(guest.conf) if guest.conf else ()
+    known = (volid for volid in volids if f"-{guest.vmid}-" in volid and (guest.node, volid.split(":")[0]) in complete)
+    present = {volume.key for volume in volumes if volume.is_visible_on(guest.node)}
+    return {volume_key(volid, storages_of(facts)) for volid in known} - present
+
+
+def unexplained_volumes(facts: ClusterFacts, guest: Guest, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
+    """Yield a discrepancy for each of the guest's *volumes* that no configuration explains."""
+    is_held, jobs = awaits_verification(facts, guest.vmid), replication_view(facts).jobs_of(guest.vmid)
+    own = {volume.key: volume for volume in volumes if volume.is_visible_on(guest.node)}
+    peers = {node for job in jobs for node in (job.source, job.target)}
+    for volume in volumes:
+        if _is_in_use(facts, volume):
+            continue
+        # Two copies on the guest's node must not explain each other.
+        originals = [other for other in own.values() if volume not in own.values() or _is_in_use(facts, other)]
+        if any(_is_contained(volume, original) for original in originals):
+            continue
+        is_configured = volume.key in configured_keys(facts, guest.vmid)
+        if volume.is_visible_on(guest.node):
+            kind, description = Difference.ADDITIONAL_DISK, f"{volume.place} is not in the configuration"
+        elif not is_held and (volume.replicated_at or (is_configured and volume.snapshots and volume.node in peers)):
+            continue  # The checks of replication judge this replica.
+        elif volume.key not in own:
+            if is_configured and volume.is_unchanged_replica:
+                continue  # The disk is lost, and its replica remains.
+            kind = Difference.DISK_ON_OTHER_NODE
+            description = f"{volume.volid} is on {volume.node}, not on {guest.node}"
+        elif volume.key[-1].startswith("base"):
+            continue  # A base volume never changes.
+        elif volume.replicated_at:
+            kind = Difference.NEWER_DISK
+            description = f"{volume.place} has data that the copy on {guest.node} lacks"
+        else:
+            kind, description = Difference.DISK_ON_OTHER_NODE, f"{volume.volid} also exists on {volume.node}"
+        # The next replication deletes the replica of such a disk and, after a migration, the disk itself.
+        is_endangered = kind is Difference.ADDITIONAL_DISK and bool(volume.replicated_at and jobs)
+        is_leftover = not (is_held or is_endangered or missing_disks(facts, guest, volumes))
+        yield Discrepancy(guest.vmid, kind, description, volume.node, volume=volume.volid, is_leftover=is_leftover)
+
+
+def data_without_config(facts: ClusterFacts, vmid: int, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
+    """Yield the volumes of a VMID that has no configuration, or else its newest backup."""
+    rebuild, newer = recent_rebuild(facts), newer_backup(facts, vmid)
+    unused = [volume for volume in volumes if not users_of(facts, volume.volid)]
+    # A destroyed guest leaves its replicas behind. They matter only if they are the newest data of a lost guest.
+    current = [
+        volume
+        for volume in unused
+        if rebuild
+        and (
+            not volume.is_unchanged_replica
+            or (rebuild.has_missed(volume.replicated_at) and volume.replicated_at > (newer.taken if newer else 0))
+        )
+    ]
+    for volume in unused:
+        description = f"{volume.place} belongs to no guest"
+        yield Discrepancy(
+            vmid, Difference.ONLY_VOLUMES, description, volume.node, volume=volume.volid, is_leftover=not current
+        )
+    points = listed_backups(facts).by_vmid.get(vmid, ())
+    if points and not current:
+        point = newer or points[0]
+        description = f"the backup {point.volid} belongs to no guest"
+        yield Discrepancy(
+            vmid, Difference.ONLY_BACKUPS, description, point.nodes[0], volume=point.volid, is_leftover=newer is None
+        )
+
+
+def volume_disks(archive: ArchiveConfig) -> list[ArchiveDisk]:
+    """Return the disks in a backup's configuration that are volumes with data."""
+    return [disk for disk in archive.disks if disk.storage and disk.content is not DiskContent.CLOUD_INIT]
+
+
+def changed_disks(facts: ClusterFacts, conf: GuestConf, archive: ArchiveConfig) -> list[ArchiveDisk]:
+    """Return the disks of a backup's configuration that *conf* has not attached, under any option."""
+    storages = storages_of(facts)
+    attached = {volume_key(volid, storages) for volid in disk_volumes(conf)}
+    return [disk for disk in volume_disks(archive) if volume_key(disk.volume, storages) not in attached]
+
+
+def is_other_guest(guest: Guest, archive: ArchiveConfig) -> bool:
+    """Check whether the backup is of another guest with the same VMID. A name alone proves nothing."""
+    if guest.conf is None:
+        return False
+    own, other = guest_identity(guest.type, guest.conf), guest_identity(archive.type, archive.conf)
+    are_unique = all(identity[0].startswith(("uuid=", "mac=")) for identity in (own, other))
+    return guest.type != archive.type or (are_unique and set(own).isdisjoint(other))
+
+
+def newer_config(
+    facts: ClusterFacts, guest: Guest, conf: GuestConf, point: RestorePoint, archive: ArchiveConfig
+) -> Iterator[Discrepancy]:
+    """Yield how the configuration in the newer backup *point* differs from *conf* in its identity or its disks."""
+    descriptions = []
+    if is_other_guest(guest, archive):
+        descriptions.append(f"the newer backup {point.volid} is of another guest, {archive.name or 'without a name'}")
+    for disk in changed_disks(facts, conf, archive):
+        replaced = f", not {first_volume(value)}" if (value := conf.get(disk.key)) else ""
+        descriptions.append(f"{disk.key} is {disk.volume} in the newer backup {point.volid}{replaced}")
+    for description in descriptions:
+        yield Discrepancy(guest.vmid, Difference.NEWER_CONFIG, description, point.nodes[0], volume=point.volid)

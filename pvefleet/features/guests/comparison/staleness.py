@@ -1,0 +1,70 @@
+"""Decide where the configuration may be older than the data. Elsewhere, a volume without a guest is only a leftover."""
+
+from __future__ import annotations
+
+from pvefleet.facts.backup.backups import BACKUP_LIST, RESTORE_POINTS, RestorePoint
+from pvefleet.facts.backup.node_restore import REBUILD, Rebuild
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.guests.backup.restore_points import RestorePoints, cluster_nodes, restore_points
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.model.cached_per_facts import cached_per_facts
+
+HOLDER = "node.restore"
+"""The holder of guests whose disks are not verified. A repair of the database from a backup uses it too."""
+_RECENT_SECONDS = 30 * 86400
+
+
+@cached_per_facts
+def last_rebuild(facts: ClusterFacts) -> Rebuild | None:
+    """Return when /etc/pve was last rebuilt from a backup; None if it never was, or if no node has read that."""
+    copies = (seen.or_none for node in cluster_nodes(facts) if (seen := node.get(REBUILD)))
+    return next(filter(None, copies), None)
+
+
+def awaits_verification(facts: ClusterFacts, vmid: int) -> bool:
+    """Return whether the guest is held until its disks are verified."""
+    held = held_guests(facts).or_else({}).get(vmid)
+    return held is not None and held.by == HOLDER and not (held.released or held.site)
+
+
+def is_from_rebuild(facts: ClusterFacts, vmid: int) -> bool:
+    """Return whether the guest has been held since its configuration came from a backup of all /etc/pve."""
+    rebuild, held = last_rebuild(facts), held_guests(facts).or_else({})
+    if rebuild is None or not awaits_verification(facts, vmid):
+        return False
+    return not rebuild.time or held[vmid].since <= rebuild.time
+
+
+@cached_per_facts
+def recent_rebuild(facts: ClusterFacts) -> Rebuild | None:
+    """Return the last rebuild if a guest is still held since then, or if it is less than 30 days old."""
+    rebuild = last_rebuild(facts)
+    if rebuild is None:
+        return None
+    return rebuild if is_recent(facts, rebuild.time) or holds_rebuilt_guests(facts) else None
+
+
+def holds_rebuilt_guests(facts: ClusterFacts) -> bool:
+    """Return whether any guest has been held since the last rebuild."""
+    return any(is_from_rebuild(facts, vmid) for vmid in held_guests(facts).value)
+
+
+def is_recent(facts: ClusterFacts, time: int) -> bool:
+    """Return whether *time* is less than 30 days ago by the nodes' clocks."""
+    clocks = [node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none]
+    return min(clocks, default=time) - time < _RECENT_SECONDS
+
+
+def listed_backups(facts: ClusterFacts) -> RestorePoints:
+    """Return the backups that the poll has listed; none if it requested no listing."""
+    for scope in (RESTORE_POINTS, BACKUP_LIST):
+        if all(scope in node.sections for node in facts.nodes):
+            return restore_points(facts, scope)
+    return RestorePoints({})
+
+
+def newer_backup(facts: ClusterFacts, vmid: int) -> RestorePoint | None:
+    """Return the newest usable backup of a VMID if it was taken between the configuration backup and the rebuild."""
+    rebuild = recent_rebuild(facts)
+    newest = next((point for point in listed_backups(facts).by_vmid.get(vmid, ()) if point.is_usable), None)
+    return newest if rebuild and newest and rebuild.has_missed(newest.taken) else None

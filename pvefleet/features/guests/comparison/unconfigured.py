@@ -1,0 +1,48 @@
+"""Keep the VMIDs in the status that have data but no configuration after a rebuild.
+
+The status lists no volumes, so ``node.restore`` enters each such VMID in the record of owed starts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.unexplained_data import DATA_WITHOUT_CONFIG
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.owed_starts import OwedStart
+from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
+from pvefleet.features.guests import owed
+from pvefleet.features.guests.comparison.staleness import is_recent
+from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.membership import quorate_nodes
+
+_GIVE_UP = pvefleet_step(
+    "stop reporting it here", "pvefleet guest.start {subject} --discard", condition="If the guest is no longer needed"
+)
+
+
+def owed_without_config(facts: ClusterFacts) -> Mapping[int, OwedStart]:
+    """Return the recorded VMIDs that are known to have no configuration yet."""
+    recorded = owed.recorded_starts(facts).or_else({}).values()
+    entries = [entry for entry in recorded if entry.event == owed.WITHOUT_CONFIG]
+    if not entries or not guest_inventory(facts).known:
+        return {}
+    return {entry.vmid: entry for entry in entries if entry.vmid not in guests_by_vmid(facts)}
+
+
+def recorded_data_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each recorded VMID, unless the report lists the volumes itself."""
+    if all(GUEST_VOLUMES in node.sections for node in facts.nodes):
+        return
+    for vmid, entry in sorted(owed_without_config(facts).items()):
+        # An unfinished guest.restore reports the VMID too.
+        if is_recent(facts, entry.since) and vmid not in owed.held_guests(facts).value:
+            yield DATA_WITHOUT_CONFIG.finding(
+                str(vmid),
+                f"guest {vmid} has no configuration, although {entry.by} has found its volumes or backups",
+                fix=(*DATA_WITHOUT_CONFIG.fix, _GIVE_UP),
+                affected=(vmid,),
+                node=(quorate_nodes(facts) or facts.responding_nodes)[0].name,
+            )

@@ -1,0 +1,65 @@
+"""The guests on shared storage that HA has recovered from a failed node. Only the CRM's journal names that node.
+
+HA's own status forgets the node, and the black box keeps it only until the node is back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA_RECOVERIES, HaFailover
+from pvefleet.features.guests import owed
+from pvefleet.model.ha.node_selection import NodeLoads, balancing_nodes, placement_constraints
+from pvefleet.model.ha.possible_moves import moves_when_armed
+from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.names import node_names
+from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.replicas.volumes import local_disks
+
+READS = frozenset({HA_RECOVERIES})
+
+
+def recovered_guests(facts: ClusterFacts) -> Iterator[tuple[int, str]]:
+    """Yield each guest that is still where a recovery has put it, with its former node, unless HA decides its place."""
+    if not (recoveries := _last_recoveries(facts)):
+        return
+    ha, view = build_ha_model(facts), replication_view(facts)
+    names = node_names(facts).inventory_names
+    moving = {move.vmid for move in moves_when_armed(ha)}
+    for sid, recovery in recoveries.items():
+        resource, home, owner = (
+            ha.resources.or_else({}).get(sid),
+            names.get(recovery.source),
+            names.get(recovery.target),
+        )
+        if resource is None or not home or home == owner or view.node_of(resource.vmid) != owner:
+            continue
+        vmid, conf = resource.vmid, view.configs.get(resource.vmid)
+        # The job of a replicated guest tells its former node, and whether that node has unreplicated data.
+        if (
+            conf is None
+            or not view.storages.is_read
+            or view.jobs_of(vmid)
+            or any(local_disks(conf, view.storages.value))
+        ):
+            continue
+        is_free = vmid not in moving and _rules_prefer(ha, sid, home)
+        if is_free and not owed.may_have_migrated(facts, vmid, owner, since=recovery.at):
+            yield vmid, home
+
+
+def _last_recoveries(facts: ClusterFacts) -> Mapping[str, HaFailover]:
+    """Return the newest recovery of each resource. Any node may have been the master."""
+    journals = (node[HA_RECOVERIES].or_else(()) for node in facts.responding_nodes)
+    recoveries = sorted((recovery for journal in journals for recovery in journal), key=lambda recovery: recovery.at)
+    return {recovery.sid: recovery for recovery in recoveries}
+
+
+def _rules_prefer(ha: HaModel, sid: str, node: str) -> bool:
+    """Check that HA may use *node*, and that its rules rank no other node higher for the resource."""
+    load = NodeLoads(ha.available_nodes.or_else(frozenset()))
+    for other, service in ha.services.items():
+        if service.node in load.online:
+            load.place(other, service.node)
+    return node in balancing_nodes(sid, placement_constraints(ha), load)

@@ -1,0 +1,116 @@
+"""Findings about what an interrupted task has left on a guest: a stale lock or an incomplete snapshot."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from parsers.guest_conf import GuestSnapshot
+from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.guests import (
+    LOCK_MAY_BE_IN_USE,
+    SNAPSHOT_INCOMPLETE,
+    SNAPSHOT_MAY_BE_INCOMPLETE,
+    STALE_GUEST_LOCK,
+)
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import is_onboot
+from pvefleet.facts.runs.held_run import RUNS
+from pvefleet.features.guests.locks.kinds import HIBERNATED, UNFINISHED, needs_rollback, unlock_advice
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.guests.guest import Guest
+
+_SNAPSHOT_LOCKS = frozenset({"snapshot", "snapshot-delete"})
+_UNLOCK = "remove the lock (the command first checks that no task is using the guest)"
+_MUST_ROLL_BACK = remark("Repeat the rollback before you start the guest, because its disks may be inconsistent")
+_UNLOCK_AND_ROLL_BACK = (
+    "remove the lock, then run the rollback command that is printed, with --start if the guest should run"
+)
+
+
+def lock_findings(facts: ClusterFacts, guest: Guest) -> Iterator[Finding]:
+    """Yield findings for the guest's lock and incomplete snapshots, unless a task is working on the guest."""
+    if guest.has_running_task:
+        return
+    incomplete = [snapshot for snapshot in guest.conf.snapshots if snapshot.snapstate] if guest.conf else []
+    # With an incomplete snapshot, the snapshot is the cause, and its finding mentions the lock.
+    if guest.lock and guest.lock != HIBERNATED and not (guest.lock in _SNAPSHOT_LOCKS and incomplete):
+        yield _lock_finding(with_advice_facts(facts), guest)
+    for snapshot in incomplete:
+        yield _snapshot_finding(with_advice_facts(facts), guest, snapshot)
+
+
+def _lock_finding(facts: ClusterFacts, guest: Guest) -> Finding:
+    if guest.has_running_task is None and not guest.owner_down:
+        message = f"guest {guest.vmid} is locked ({guest.lock}), and it is unknown whether the task is still running"
+        return LOCK_MAY_BE_IN_USE.finding(str(guest.vmid), message, node=guest.node)
+    message = f"guest {guest.vmid} is locked ({guest.lock}), but {_why_stale(guest)}"
+    advice = unlock_advice(facts, guest)
+    if not needs_rollback(guest):
+        fix = advice.fix(_UNLOCK) + _then_start(facts, guest)
+    elif advice.condition or any(node[RUNS].or_none for node in facts.responding_nodes):
+        fix = (_MUST_ROLL_BACK, *advice.fix(_UNLOCK_AND_ROLL_BACK))
+    else:
+        fix = (_MUST_ROLL_BACK, _repeat_rollback(facts, guest))
+    return STALE_GUEST_LOCK.finding(str(guest.vmid), message, fix=fix, node=guest.node)
+
+
+def _repeat_rollback(facts: ClusterFacts, guest: Guest) -> NextStep:
+    """Return the step that rolls back again. Removing only the lock would hide that the guest is not repaired."""
+    snapshots = guest.conf.snapshots if guest.conf else ()
+    if len(snapshots) > 1 and all(snapshot.snaptime is None for snapshot in snapshots):
+        return pvefleet_step("List its snapshots", f"pvefleet snapshot.list --guests {guest.vmid}")
+    name = max(snapshots, key=lambda snapshot: snapshot.snaptime or 0).name
+    start = " --start" if _starts_at_boot(facts, guest) else ""
+    command = f"{PROGRAM} snapshot.rollback {guest.vmid} {shlex.quote(name)}{start}"
+    if len(snapshots) == 1:
+        return pvefleet_step("The rollback also removes the lock", command)
+    return pvefleet_step("", command, condition="To roll back to the newest snapshot, which also removes the lock")
+
+
+def _snapshot_finding(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Finding:
+    subject = f"{guest.vmid}/{snapshot.name}"
+    evidence = [f"snapstate: {snapshot.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
+    if guest.has_running_task is None and not guest.owner_down:
+        message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete; its task may still be running"
+        return SNAPSHOT_MAY_BE_INCOMPLETE.finding(
+            subject, message, evidence, guest=guest.vmid, snapshot=snapshot.name, node=guest.node
+        )
+    message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete, and {_why_stale(guest)}"
+    command = f"{PROGRAM} snapshot.delete {{guest}} {{snapshot}}"
+    fix: Fix = (
+        pvefleet_step("Delete the snapshot (the command first checks that no task is using the guest)", command),
+    )
+    if guest.lock:
+        fix = (*unlock_advice(facts, guest).fix(_UNLOCK), pvefleet_step("Then delete the snapshot", command))
+    elif guest.owner_down:
+        fix = (pvefleet_step("delete the snapshot", command, condition=f"When {guest.node} is back online"),)
+    fix += _then_start(facts, guest)
+    return SNAPSHOT_INCOMPLETE.finding(subject, message, evidence, fix=fix, guest=guest.vmid, snapshot=snapshot.name)
+
+
+def _why_stale(guest: Guest) -> str:
+    return f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
+
+
+def _starts_at_boot(facts: ClusterFacts, guest: Guest) -> bool:
+    is_exempt = guest.ha_managed is not False or guest.vmid in held_guests(facts).or_else(())
+    return guest.conf is not None and is_onboot(dict(guest.conf.options)) and not is_exempt
+
+
+def _then_start(facts: ClusterFacts, guest: Guest) -> Fix:
+    """Return the end of the fix for a locked onboot guest that is stopped, unless its disks may be unusable."""
+    node = facts.responding_node(guest.node)
+    processes = node[GUESTS].processes.or_none if node else None
+    if node is None or (processes and guest.vmid in processes.running) or not _starts_at_boot(facts, guest):
+        return ()
+    if guest.lock in ("", HIBERNATED, *UNFINISHED) or needs_rollback(guest):
+        return ()
+    condition = "Unless the onboot guest was stopped on purpose"
+    if processes is None:
+        condition = "It was not checked whether the onboot guest runs. If it is stopped, but not on purpose"
+    return (pvefleet_step("start it afterwards", f"pvefleet guest.start {guest.vmid}", condition=condition),)

@@ -1,0 +1,64 @@
+"""The status findings about what guests are owed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from pvefleet.core.advice import manual_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.held_guests import START_OWED
+from pvefleet.core.findings.rescue import FAIL_OVER
+from pvefleet.core.formatting import selector_for
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.owed_starts import OwedStart
+from pvefleet.features.guests import owed
+from pvefleet.features.guests.backup.hold_findings import held_guest_findings
+from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.guests.inventory import guests_by_vmid
+from pvefleet.model.runs.last_shutdown import pending_start_findings
+
+_NODE_UNREACHABLE = (
+    manual_step("Power on {subject}"),
+    replace(FAIL_OVER, text="start its guests on other nodes", condition="If it stays down"),
+    START_OWED.fix[-1],
+)
+
+
+def owed_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield one finding for the owed starts of each node, and the findings about holds.
+
+    A hold may wait for a decision, so the starts that can be made at once come before it.
+    """
+    starts = list(_start_findings(facts))
+    yield from (finding for finding in starts if facts.responding_node(finding.subject))
+    yield from held_guest_findings(facts)
+    yield from (finding for finding in starts if not facts.responding_node(finding.subject))
+
+
+def _start_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    starts = [start for start in owed.owed_guests(facts).or_else({}).values() if isinstance(start, OwedStart)]
+    # After another shutdown, cluster.start also starts these guests.
+    if not starts or any(pending_start_findings(facts)):
+        return
+    guests, by_node = guests_by_vmid(facts), dict[str, list[OwedStart]]()
+    for start in sorted(starts, key=lambda start: start.vmid):
+        if start.vmid in guests:
+            by_node.setdefault(guests[start.vmid].node, []).append(start)
+    for node, own in by_node.items():
+        yield _start_finding(facts, node, own)
+
+
+def _start_finding(facts: ClusterFacts, node: str, starts: list[OwedStart]) -> Finding:
+    vmids, is_reachable = [start.vmid for start in starts], facts.responding_node(node) is not None
+    evidence = list(dict.fromkeys(f"left out by {start.by}: {start.reason}" for start in starts))
+    if is_reachable and (unsure := [start.vmid for start in starts if owed.may_have_run(facts, start)]):
+        evidence.append(f"the task history of {node} does not show whether {format_vmids(unsure)} ran in the meantime")
+    return START_OWED.finding(
+        node,
+        f"{format_vmids(vmids)} on {node} should be running",
+        evidence,
+        fix=() if is_reachable else _NODE_UNREACHABLE,
+        affected=vmids,
+        vmids=selector_for(vmids),
+    )

@@ -1,0 +1,141 @@
+"""The prerequisites of a start, a migration, a replication and a backup, in the order in which to repair them.
+
+Plans, failed steps and reports use the same lists. Each obstacle has a fix. An item whose section was not read yields
+no obstacle. :mod:`pvefleet.features.snapshots.prerequisites` has the lists for snapshots.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from pvefleet.core.advice import manual_step
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.node_logins import MIGRATION, REPLICATION
+from pvefleet.features.guests.backup.backups import disks_outside_backup
+from pvefleet.features.guests.needs import Needs
+from pvefleet.features.guests.placement.fit import Need, Obstacle
+from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
+from pvefleet.features.guests.placement.node_fit import can_migrate, can_start, migrating_guest, needs_of
+from pvefleet.features.guests.placement.remedies import with_remedy
+from pvefleet.features.guests.placement.replica_fit import unusable_replica_findings
+from pvefleet.features.guests.placement.storage_fit import node_storages
+from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
+from pvefleet.features.guests.placement.target_node import target_node
+from pvefleet.features.guests.placement.transfer_fit import transfer_obstacles
+from pvefleet.features.guests.placement.volume_fit import (
+    attached_disks,
+    leftover_snapshots,
+    missing_base_volumes,
+    old_image_obstacles,
+    unlisted_storage_findings,
+    volume_obstacles,
+)
+from pvefleet.features.guests.storages import storages_of
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.replicas.jobs import JobPlace, replication_view
+from pvefleet.model.replicas.volumes import replicated_volumes
+
+
+def start_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:
+    """Yield why the guest does not start on its own node. Locks and quorum are checked by the gates of a start."""
+    yield from volume_obstacles(facts, guest)
+    needs = needs_of(facts, guest)
+    if isinstance(needs, Needs) and not guest.outside:
+        node = target_node(facts, guest.node)
+        if node.stopped_storages and guest.conf:
+            yield from filter(None, map(node.write_obstacle, sorted(storages_of(guest.conf) - needs.storages)))
+        for obstacle in can_start(replace(needs, devices=()), node).obstacles:
+            yield with_remedy(facts, guest, guest.node, obstacle)
+
+
+def why_start_fails(facts: ClusterFacts, vmid: int) -> Obstacle | None:
+    """Return the first of the :func:`start_obstacles` of a guest, if its configuration was read."""
+    guest = guests_by_vmid(facts).get(vmid)
+    return next(start_obstacles(facts, guest), None) if guest else None
+
+
+def migration_obstacles(
+    facts: ClusterFacts, guest: Guest, target: str, storage_map: StorageMap = SAME_STORAGES, *, live: bool = True
+) -> Iterator[Obstacle]:
+    """Yield why the guest does not migrate to *target*, or does not start there if it has arrived."""
+    if guest.node == target:
+        yield from start_obstacles(facts, guest)
+        return
+    yield from transfer_obstacles(facts, guest.node, target, MIGRATION)
+    fit = can_migrate(facts, guest, target, live=live, by_ha=bool(guest.ha_managed), storage_map=storage_map)
+    for obstacle in fit.obstacles:
+        yield with_remedy(facts, guest, target, obstacle)
+    if guest.conf and (job := migrating_guest(facts, guest, target, live=live).job):
+        yield from replication_obstacles(facts, JobPlace(job, guest.node, target))
+    if guest.ha_managed and (guest.lock or guest.has_running_task):
+        # HA has started its next attempt, so can_migrate() has left these out.
+        yield from old_image_obstacles(facts, guest, target)
+
+
+def migration_doubts(facts: ClusterFacts, targets: Mapping[int, str]) -> Iterator[Finding]:
+    """Yield a plan's notes about the settings and volumes that were not checked. *targets* are by VMID."""
+    yield from host_tuning_findings(facts, targets)
+    stopped = (guest for guest in guest_inventory(facts).guests if guest.state is GuestState.STOPPED)
+    yield from unlisted_storage_findings(facts, (guest for guest in stopped if guest.vmid in targets))
+
+
+def why_migration_fails(facts: ClusterFacts, vmid: int, targets: Iterable[str]) -> Obstacle | None:
+    """Return the first of the :func:`migration_obstacles` of a guest for any of the *targets*."""
+    guest = guests_by_vmid(facts).get(vmid)
+    if guest is None:
+        return None
+    return next((found for node in targets for found in migration_obstacles(facts, guest, node)), None)
+
+
+def replication_obstacles(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:
+    """Yield why every run of a job fails."""
+    yield from transfer_obstacles(facts, place.owner, place.target, REPLICATION)
+    yield from job_storage_obstacles(facts, place)
+    yield from replica_obstacles(facts, place)
+    owner = replication_view(facts).owners.get(place.owner)
+    state = owner.states.get(place.key) if owner and owner.states else None
+    # The size of the next stream is unknown, so only the last error shows that the stream does not fit.
+    if state and re.search("cannot receive.*out of space", state.error or ""):
+        fix = (manual_step(f"Free up space on {place.target}"),)
+        yield Obstacle(f"the pool on {place.target} has no space for the replica", fix=fix)
+
+
+def job_storage_obstacles(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:
+    """Yield the replicated volumes whose storage is not enabled on both nodes, or whose base volume is missing."""
+    conf = replication_view(facts).configs.get(place.guest)
+    for node in (place.owner, place.target):
+        if conf and (storages := node_storages(facts, node)):
+            for volume in replicated_volumes(place.guest, conf, storages.defined):
+                if volume.missing_storage or (volume.replicable and not volume.excluded):
+                    yield from filter(None, (storages.obstacle(volume.key, volume.name.partition(":")[0]),))
+    yield from missing_base_volumes(facts, place)
+
+
+def replica_obstacles(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:
+    """Yield why a job that has failed cannot update its replica. A first run in progress has no snapshot yet."""
+    owner = replication_view(facts).owners.get(place.owner)
+    state = owner.states.get(place.key) if owner and owner.states else None
+    if owner and state and state.fail_count and owner.running is not None and place.key not in owner.running:
+        yield from (Obstacle(found.message, fix=found.advice) for found in unusable_replica_findings(facts, place))
+
+
+def backup_obstacles(facts: ClusterFacts, guest: Guest, storage: str, error: str) -> Iterator[Obstacle]:
+    """Yield why every backup to *storage*, which is empty if unknown, fails as the last one did with *error*."""
+    if storage and (storages := node_storages(facts, guest.node)) and storage in storages.defined:
+        yield from filter(None, (storages.obstacle("the backup", storage, "backup"),))
+    if guest.lock and guest.has_running_task is False:
+        yield with_remedy(facts, guest, guest.node, Obstacle(f"the guest is locked ({guest.lock})", Need.LOCK))
+    yield from volume_obstacles(facts, guest)
+    if guest.type == "lxc":
+        skipped = disks_outside_backup(guest)
+        included = {key: volume for key, volume in attached_disks(guest).items() if key not in skipped}
+        yield from leftover_snapshots(facts, guest, "vzdump", included)
+        if ".tmp: Cannot open: Permission denied" in error:
+            fix = (
+                manual_step(f"Set tmpdir in /etc/vzdump.conf on {guest.node} to a local directory such as /var/tmp"),
+            )
+            yield Obstacle("the container's root user cannot read vzdump's temporary directory", fix=fix)

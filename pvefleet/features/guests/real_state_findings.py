@@ -1,0 +1,252 @@
+"""Findings about VMs whose process exists but that do not work, and about guests that should be running."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from parsers.ha_resources_cfg import HaResource
+from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
+from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.guests import (
+    HA_GUEST_NOT_RUNNING,
+    ONBOOT_START_FAILED,
+    QEMU_UNRESPONSIVE,
+    QMP_SOCKET_IN_USE,
+    VM_CRASHED,
+    VM_LEFT_FROZEN,
+    VM_PAUSED_BY_IO_ERROR,
+)
+from pvefleet.core.formatting import listed, selector_for
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import (
+    BUSY,
+    FROZEN,
+    IO_ERROR,
+    MACHINE_STATES,
+    UNRESPONSIVE,
+    FailedStart,
+    MachineState,
+    MachineStates,
+)
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.runs.last_shutdown import is_start_pending
+
+_CRASHED = frozenset({"internal-error", "guest-panicked", "watchdog"})
+_CHANGING_TASKS = frozenset({"qmstart", "qmigrate", "qmsnapshot", "qmdelsnapshot", "qmrollback", "qmsuspend", "qmstop"})
+"""Tasks during which QEMU may not answer for a while."""
+_HA_STARTED = (None, "started", "enabled")
+_IO_STATUS = {"nospace": "no space left", "failed": "I/O failed"}
+_PROCESS_STATES = {"T": "is stopped by a signal", "t": "is stopped by a debugger", "D": "is blocked in I/O"}
+_RESTART = (*VM_CRASHED.fix, pvefleet_step("Then start the VM", "pvefleet guest.start {subject}"))
+_START_MISSED: Fix = (pvefleet_step("Start the guests", "pvefleet guest.start {subject}"),)
+_CORRECT_AND_START = (
+    manual_step("Correct the setting or device that the error names"),
+    pvefleet_step("Then start the guest", "pvefleet guest.start {subject}"),
+)
+_START_AFTER_JOIN = (
+    remark("Guests whose disks were lost in a reinstallation need guest.restore"),
+    pvefleet_step("Start the guests that have their disks", "pvefleet guest.start {subject}"),
+)
+
+
+def real_state_findings(facts: ClusterFacts, only: Collection[tuple[str, int]] | None = None) -> Iterator[Finding]:
+    """Yield the findings about all guests, or *only* about these, each given as its node and its VMID."""
+    for node in facts.responding_nodes:
+        seen = node.get(MACHINE_STATES)
+        processes = node[GUESTS].processes.or_none
+        if seen is None or not seen.is_read:
+            continue
+        # The PID in a stale PID file may belong to another process by now.
+        vms = {
+            vmid: vm
+            for vmid, vm in sorted(seen.value.vms.items())
+            if (only is None or (node.name, vmid) in only)
+            and (vmid in processes.vms if processes else vm.status != UNRESPONSIVE)
+        }
+        yield from _io_error_findings(node.name, vms)
+        yield from _halted_findings(node.name, vms)
+        yield from _unanswered_findings(node.name, vms)
+        for start in _failed_onboot_starts(node, seen.value):
+            if only is None or (node.name, start.vmid) in only:
+                yield _failed_start_finding(with_advice_facts(facts), node.name, start)
+
+
+def _failed_start_finding(facts: ClusterFacts, node: str, start: FailedStart) -> Finding:
+    # A healthy cluster.status does not pay for this import.
+    from pvefleet.features.guests.placement.prerequisites import why_start_fails
+
+    kind, noun = (ObjectKind.VM, "VM") if start.type == "qemu" else (ObjectKind.CONTAINER, "CT")
+    error = start.reason or start.errors[-1]
+    message = f"onboot {noun} {start.vmid} on {node} failed to start: {error}"
+    evidence = [*(line for line in start.errors if not line.endswith(error)), f"task {start.upid}"]
+    fix, cause = ONBOOT_START_FAILED.fix, why_start_fails(facts, start.vmid)
+    if cause:
+        evidence.insert(0, cause.as_cause_of(error))
+        fix = tuple(
+            dict.fromkeys((*cause.fix, pvefleet_step("Then start the guest", f"pvefleet guest.start {start.vmid}")))
+        )
+    failed_at = _failed_start_times(facts, node, start.vmid)
+    # Only its debug log shows why a container does not start.
+    needs_debug_log = kind is ObjectKind.CONTAINER and not start.reason
+    failure = Failure(
+        kind,
+        str(start.vmid),
+        (node,),
+        errors=(error, *start.errors),
+        first_failed_at=min(failed_at, default=start.started_at),
+        reason="" if cause else start.reason,
+        is_lasting=cause is None and (len(failed_at) > 1 or needs_debug_log),
+        last_failed_at=max(failed_at, default=start.started_at),
+    )
+    if failure.reason and not failure.is_lasting:
+        fix = _CORRECT_AND_START
+    return replace(ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence, fix=fix), failure=failure)
+
+
+def _failed_start_times(facts: ClusterFacts, node: str, vmid: int) -> list[float]:
+    """Return when each start of the guest has failed since its last successful start."""
+    recent, times = facts.node(node)[GUEST_TASKS].or_none, list[float]()
+    for task in recent.tasks if recent else ():
+        if task.vmid == vmid and task.ended_at and task.type in ("qmstart", "vzstart"):
+            times = [*times, task.ended_at] if task.errors else []
+    return times
+
+
+def missed_onboot_findings(facts: ClusterFacts, explained: Collection[int] = ()) -> Iterator[Finding]:
+    """Yield a finding for the onboot guests of each node that nothing has tried to start since the boot or a join.
+
+    The guests in *explained* have a finding that must be fixed first. So have lost quorum and a cluster shutdown.
+    """
+    for node in facts.responding_nodes:
+        seen, resources = node.get(MACHINE_STATES), ha_resources(node)
+        states, processes = seen.or_none if seen else None, node[GUESTS].processes
+        if not (states and states.missed_guests and processes and processes.or_none) or resources is None:
+            continue
+        if is_start_pending(facts) or not is_pmxcfs_writable(facts, node=node.name).met:
+            continue
+        exempt = {*explained, *held_guests(facts).value, *_running_guests(facts)}
+        exempt.update(resource.vmid for resource in resources)
+        exempt.update(start.vmid for start in states.failed_starts)
+        if vmids := [vmid for vmid in states.missed_guests if vmid not in exempt]:
+            why, fix = "pve-guests.service has failed or is disabled", _START_MISSED
+            if states.joined_after_boot:
+                why, fix = f"{node.name} joined the cluster after it had booted", _START_AFTER_JOIN
+            noun, verb = ("guest", "was") if len(vmids) == 1 else ("guests", "were")
+            message = f"onboot {noun} {listed(vmids)} on {node.name} {verb} not started: {why}"
+            yield ONBOOT_START_FAILED.finding(selector_for(vmids), message, fix=fix, affected=vmids)
+
+
+def ha_resources(node: NodeFacts) -> Sequence[HaResource] | None:
+    """Return the HA resources according to a node, from HA or else GUEST_CONFIGS; None if they are unknown."""
+    ha_files = node[HA].files.or_none
+    return ha_files.resources.or_none if ha_files else node[GUEST_CONFIGS].ha.or_none
+
+
+def _running_guests(facts: ClusterFacts) -> set[int]:
+    processes = (node[GUESTS].processes.or_none for node in facts.responding_nodes if node.has(GUESTS))
+    return {vmid for found in processes if found for vmid in found.running}
+
+
+def stopped_ha_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each guest that HA reports as started, although no node is running it.
+
+    Lost quorum, a missing CRM master, an unresponsive LRM and disarmed HA have findings of their own.
+    """
+    ha = build_ha_model(facts)
+    if not (ha.quorate and ha.has_active_master and ha.manager) or ha.manager.disarm:
+        return
+    read = {node.name for node in facts.responding_nodes if node[GUESTS].processes.or_none}
+    running = _running_guests(facts)
+    working = {lrm.name for lrm in ha.lrms if lrm.quorate and lrm.is_fresh and lrm.name in read}
+    for sid, resource in ha.resources.or_else({}).items():
+        service, owner = ha.services.get(sid), ha.owner(resource.vmid)
+        if not (service and owner) or owner[0] != service.node or service.node not in working:
+            continue
+        is_started = resource.state in _HA_STARTED and service.state == "started" and service.running
+        if is_started and resource.vmid not in running:
+            message = f"HA reports {sid} as started, but the guest is not running on {service.node}"
+            yield HA_GUEST_NOT_RUNNING.finding(sid, message, node=service.node)
+
+
+def _io_error_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator[Finding]:
+    """Yield one finding for all VMs that the same storages have paused."""
+    groups: dict[str, dict[int, MachineState]] = defaultdict(dict)
+    for vmid, vm in vms.items():
+        if vm.status == IO_ERROR:
+            groups[_storages(vm.volumes.get(disk, "") for disk in vm.failed_disks)][vmid] = vm
+    for storages, paused in groups.items():
+        message = f"{_vms_are(paused, node)} paused by an I/O error on {storages or 'an unknown storage'}"
+        evidence = [
+            f"VM {vmid}, {disk} ({vm.volumes.get(disk, 'volume unknown')}): {_IO_STATUS.get(status, status)}"
+            for vmid, vm in paused.items()
+            for disk, status in vm.failed_disks.items()
+        ]
+        guests = selector_for(paused)
+        yield VM_PAUSED_BY_IO_ERROR.finding(guests, message, evidence, affected=paused, node=node, guests=guests)
+
+
+def _halted_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator[Finding]:
+    for vmid, vm in vms.items():
+        if vm.status == FROZEN:
+            storages = _storages(vm.volumes.values())
+            where = f" (disks on {storages})" if storages else ""
+            message = f"the file systems of VM {vmid} on {node} were left frozen{where}"
+            evidence = ["no backup, snapshot or replication job is working on the VM"]
+            yield VM_LEFT_FROZEN.finding(str(vmid), message, evidence, node=node)
+        elif vm.status in _CRASHED:
+            yield VM_CRASHED.finding(
+                str(vmid), f"VM {vmid} on {node} has crashed: {vm.status}", fix=_RESTART, node=node
+            )
+
+
+def _unanswered_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator[Finding]:
+    wedged = {
+        vmid: vm for vmid, vm in vms.items() if vm.status == UNRESPONSIVE and _CHANGING_TASKS.isdisjoint(vm.tasks)
+    }
+    if wedged:
+        evidence = [
+            f"the QEMU process of VM {vmid} {_PROCESS_STATES[vm.process_state]}"
+            for vmid, vm in wedged.items()
+            if vm.process_state in _PROCESS_STATES
+        ]
+        if storages := _storages(volume for vm in wedged.values() for volume in vm.volumes.values()):
+            evidence.append(f"disks on {storages}")
+        message = f"{_vms_are(wedged, node)} unresponsive: QEMU did not answer on the QMP socket"
+        yield QEMU_UNRESPONSIVE.finding(node, message, evidence, affected=wedged, node=node)
+    if busy := [vmid for vmid, vm in vms.items() if vm.status == BUSY]:
+        message = f"{_vms_are(busy, node)} not checked: another client is using the QMP socket"
+        yield QMP_SOCKET_IN_USE.finding(node, message, affected=busy, guests=selector_for(busy))
+
+
+def _failed_onboot_starts(node: NodeFacts, states: MachineStates) -> list[FailedStart]:
+    """Return the failed starts that nothing is going to retry: neither a waiting startall nor HA."""
+    processes = node[GUESTS].processes.or_none
+    resources = ha_resources(node)
+    if processes is None or resources is None or states.startall_waiting:
+        return []
+    managed = {resource.vmid for resource in resources if resource.state != "ignored"}
+    return [
+        start
+        for start in states.failed_starts
+        if start.onboot and start.vmid not in managed and start.vmid not in processes.running
+    ]
+
+
+def _storages(volumes: Iterable[str]) -> str:
+    """Return the storages of *volumes* as text. A disk that is given as a path has no storage, and is named itself."""
+    names = sorted({name if name.startswith("/") else f"storage {name.partition(':')[0]}" for name in volumes if name})
+    return " and ".join(names)
+
+
+def _vms_are(vmids: Collection[int], node: str) -> str:
+    return f"VM {listed(list(vmids))} on {node} is" if len(vmids) == 1 else f"VMs {listed(list(vmids))} on {node} are"

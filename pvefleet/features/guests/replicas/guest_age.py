@@ -1,0 +1,47 @@
+"""Since when a guest is known to have had its VMID. A replica from before that time may be an earlier guest's."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from parsers.task_index import Task
+from pvefleet.facts.agent.boot_records import TASK_HISTORY
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.identity import registration_time
+from pvefleet.model.replicas.jobs import replication_view
+
+_NEVER = 2**63
+_MAX_JOB_STALL = 86400
+"""The seconds by which a guest's configuration may be newer than a replica that only its job vouches for."""
+
+
+def known_since(facts: ClusterFacts, guest: Guest) -> int:
+    """Return the earliest Unix time at which the guest certainly existed under its VMID.
+
+    The creation time proves nothing, because a clone and a restored guest have that of their original.
+    """
+    view, proofs = replication_view(facts), [guest.config_changed_at]
+    if guest.conf is not None:
+        # Neither a clone nor a restore copies snapshots.
+        proofs += [registration_time(guest.conf), *(snapshot.snaptime or 0 for snapshot in guest.conf.snapshots)]
+    jobs, owner = view.jobs_of(guest.vmid), view.owners.get(guest.node)
+    if jobs and view.file and view.file.changed_at:
+        # Proxmox VE destroys a guest only together with its jobs. A restore over the guest keeps them, and they fail.
+        proofs.append(max(view.file.changed_at, guest.config_changed_at - _MAX_JOB_STALL))
+    if owner and owner.states:
+        states = (owner.states.get((guest.vmid, job.target)) for job in jobs)
+        proofs += [state.last_sync for state in states if state]
+    migration = _last_migrations(facts).get(str(guest.vmid))
+    if migration and 0 < guest.config_changed_at <= (migration.endtime or 0):
+        proofs.append(migration.upid.starttime)
+    return min(filter(None, proofs), default=_NEVER)
+
+
+@cached_per_facts
+def _last_migrations(facts: ClusterFacts) -> Mapping[str, Task]:
+    """Return each guest's last migration, which has rewritten both its configuration and its job after its replica."""
+    histories = (seen.value for node in facts.responding_nodes if (seen := node.get(TASK_HISTORY)) and seen.is_read)
+    tasks = (task for history in histories for task in history.tasks if task.upid.type in ("qmigrate", "vzmigrate"))
+    return {task.upid.id: task for task in sorted(tasks, key=lambda task: task.upid.starttime) if task.succeeded}

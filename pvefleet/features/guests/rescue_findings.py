@@ -1,0 +1,88 @@
+"""What the reports say about a rescue: the pending failback, and the advice of the findings that a rescue causes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from pvefleet.core.advice import Fix, pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.node import NODE_DOWN
+from pvefleet.core.findings.rescue import (
+    DISCARD_FAILBACK,
+    FAIL_BACK,
+    FAILBACK_PENDING,
+    RECOVERED_BY_HA,
+    SALVAGE,
+    salvage_command,
+)
+from pvefleet.core.formatting import listed
+from pvefleet.facts.advice_needs import RECENT_BOOT_SECONDS
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.guests.old_volumes import old_volumes
+from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, rescued_guests, start_command
+from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.unreplicated import begins_with_protection, protection_fix
+
+
+def failback_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield one finding for each returned node whose guests are still on other nodes."""
+    for home, guests in _by_returned_node(facts).items():
+        vmids = [guest.vmid for guest in guests]
+        message = f"{format_vmids(vmids)} {'was' if len(vmids) == 1 else 'were'} failed over from {home}, which is back"
+        places = f"now on {listed(sorted({guest.node for guest in guests}))}"
+        old_data = [line for vmid in vmids for line in old_volumes(facts, vmid, home).evidence]
+        yield FAILBACK_PENDING.finding(home, message, [places, *old_data], fix=_way_back(guests), affected=vmids)
+    for home in dict.fromkeys(guest.home for guest in moved_guests(facts) if guest.is_optional):
+        vmids = [guest.vmid for guest in moved_guests(facts, home) if guest.is_optional]
+        machine = facts.node(home).machine.or_none
+        if machine and machine.uptime < RECENT_BOOT_SECONDS:
+            message = f"HA has recovered {format_vmids(vmids)} from {home}, which is back"
+            yield RECOVERED_BY_HA.finding(home, message, affected=vmids)
+
+
+def _by_returned_node(facts: ClusterFacts) -> Mapping[str, Sequence[RescuedGuest]]:
+    found: dict[str, list[RescuedGuest]] = {}
+    for guest in moved_guests(facts):
+        if guest.stage in (Stage.BACK, Stage.SAVED) and not guest.is_optional:
+            found.setdefault(guest.home, []).append(guest)
+    return found
+
+
+def _way_back(guests: Sequence[RescuedGuest]) -> Fix:
+    if any(guest.stage is Stage.BACK for guest in guests):
+        return SALVAGE, FAIL_BACK
+    return (FAIL_BACK, DISCARD_FAILBACK) if any(guest.by_failover for guest in guests) else (FAIL_BACK,)
+
+
+def advice_for_jobs(facts: ClusterFacts) -> Mapping[str, Fix]:
+    """Return the way back for each job that replicates a rescued guest to its returned node, by job ID."""
+    view, found = replication_view(facts), {}
+    for finding in failback_findings(facts):
+        for job in (job for vmid in finding.affected for job in view.jobs_of(int(vmid))):
+            if effective_target(view, job) == finding.subject:
+                found[job.id] = tuple(step for step in finding.advice if not step.condition)
+    return found
+
+
+def with_way_back(facts: ClusterFacts, finding: Finding, *, vmid: int, node: str) -> Finding:
+    """Return the finding about the guest's unreplicated data on *node*, with the salvage of all rescued guests."""
+    guest = rescued_guests(facts).get(vmid)
+    is_rescued = guest is not None and (guest.home, guest.stage) == (node, Stage.BACK)
+    if is_rescued and [step.task for step in finding.advice] == ["guest.salvage"]:
+        return finding.with_advice(replace(step, command=salvage_command(node)) for step in finding.advice)
+    return finding
+
+
+def with_start_first(facts: ClusterFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Add the start of the guests that have left a dead node to its advice. Only the protection of data comes first."""
+    for finding in findings:
+        guests = moved_guests(facts, finding.subject) if finding.code == NODE_DOWN else []
+        if waiting := [guest.vmid for guest in guests if guest.stage is Stage.MOVED]:
+            condition = "Unless they should stay off"
+            start = pvefleet_step("start the guests that were moved", start_command(waiting), condition=condition)
+            position = len(protection_fix(facts, finding.subject)) if begins_with_protection(finding.advice) else 0
+            yield finding.with_advice((*finding.advice[:position], start, *finding.advice[position:]))
+        else:
+            yield finding

@@ -1,0 +1,92 @@
+"""The diagnosis of a failed step: the first prerequisite of its native operation that is not met."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
+from itertools import islice
+
+from pvefleet.core.advice import Fix, remark
+from pvefleet.engine.steps import Diagnosis
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
+from pvefleet.features.guests.placement import prerequisites, transfer_fit
+from pvefleet.features.guests.placement.fit import Obstacle
+from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
+from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.replicas.jobs import JobPlace
+
+_Obstacles = Callable[[ClusterFacts, Guest], Iterable[Obstacle]]
+_READS: Reads = frozenset({GUESTS, ROOM, LOCAL_VOLUMES, *REPLICA_READS})
+_TRANSFER_READS = _READS | transfer_fit.READS
+_MAX_GUESTS = 5
+
+
+def guest_diagnosis(vmids: Iterable[int], obstacles: _Obstacles, reads: Reads = _READS) -> Diagnosis:
+    """Return the diagnosis that reports the first of the *obstacles* of each guest."""
+    guests = tuple(vmids)
+    return Diagnosis(reads, partial(_causes, vmids=frozenset(guests), obstacles=obstacles), guests)
+
+
+def start_diagnosis(vmids: Iterable[int]) -> Diagnosis:
+    """Return the diagnosis of a start."""
+    return guest_diagnosis(vmids, prerequisites.start_obstacles)
+
+
+def migration_diagnosis(
+    vmids: Iterable[int], target: str, storage_map: StorageMap = SAME_STORAGES, *, live: bool = True
+) -> Diagnosis:
+    """Return the diagnosis of a migration."""
+    obstacles = partial(prerequisites.migration_obstacles, target=target, storage_map=storage_map, live=live)
+    return guest_diagnosis(vmids, obstacles, _TRANSFER_READS)
+
+
+def placement_diagnosis(nodes: Mapping[int, str], running: Collection[int]) -> Diagnosis:
+    """Return the diagnosis of guests that HA has not moved to their *nodes*, or that are not *running*.
+
+    An empty node name means that any node will do.
+    """
+
+    def obstacles(facts: ClusterFacts, guest: Guest) -> Iterable[Obstacle]:
+        if guest.ha_managed and not guest.owner_down and nodes[guest.vmid] not in ("", guest.node):
+            return prerequisites.migration_obstacles(facts, guest, nodes[guest.vmid])
+        has_not_started = guest.vmid in running and guest.state is GuestState.STOPPED
+        return prerequisites.start_obstacles(facts, guest) if has_not_started else ()
+
+    return guest_diagnosis(nodes, obstacles, _TRANSFER_READS)
+
+
+def evacuation_diagnosis(node: str) -> Diagnosis:
+    """Return the diagnosis of the migrations with which HA empties *node*. HA may have chosen any available node."""
+
+    def causes(facts: ClusterFacts) -> Fix:
+        vmids = [guest.vmid for guest in guest_inventory(facts).guests if guest.node == node and guest.ha_managed]
+        targets = sorted(build_ha_model(facts).available_nodes.or_else(frozenset()) - {node})
+        return next(filter(None, (migration_diagnosis(vmids, target).find(facts) for target in targets)), ())
+
+    return Diagnosis(_TRANSFER_READS | {HA}, causes)
+
+
+def replication_diagnosis(place: JobPlace) -> Diagnosis:
+    """Return the diagnosis of a replication run."""
+    return guest_diagnosis(
+        (place.guest,), lambda facts, _guest: prerequisites.replication_obstacles(facts, place), _TRANSFER_READS
+    )
+
+
+def _causes(facts: ClusterFacts, *, vmids: frozenset[int], obstacles: _Obstacles) -> Fix:
+    guests = (guest for guest in guest_inventory(facts).guests if guest.vmid in vmids)
+    causes = (
+        (remark(f"{TYPE_LABELS[guest.type]} {guest.vmid}: {obstacle.why}"), *obstacle.fix)
+        for guest in guests
+        for obstacle in islice(obstacles(facts, guest), 1)
+    )
+    return tuple(step for cause in islice(causes, _MAX_GUESTS) for step in cause)

@@ -1,0 +1,33 @@
+"""The repairs for a guest whose migration, reboot or start has ended halfway."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pvefleet.core.advice import NextStep, pvefleet_step
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.guests.steps import guest_marks
+from pvefleet.features.guests.steps.state_deviations import GuestPromise
+from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+
+
+def guest_repairs(facts: ClusterFacts, *, promise: GuestPromise) -> Iterator[NextStep]:
+    """Yield the repairs in order: a second instance, the lock of a migration, and a guest that should be running.
+
+    *facts* must hold GUESTS, and GUEST_MARKS for the lock. Each command checks again that no task uses the guest.
+    """
+    inventory, vmid, label = guest_inventory(facts), promise.vmid, promise.label
+    guest = guests_by_vmid(facts).get(vmid)
+    if guest is None or guest.state is GuestState.UNKNOWN:
+        return
+    marked = guest_marks.marked_guest(facts, node=guest.node, vmid=vmid)
+    if marked and guest_marks.lock_holding_tasks(facts, marked):
+        return
+    if vmid in dict(inventory.running_twice) or vmid in dict(inventory.running_unowned):
+        yield pvefleet_step(f"Find and stop the stray process of {label}", f"{PROGRAM} guest.list {vmid}")
+    if marked and marked.conf and marked.conf.get("lock") == "migrate":
+        yield pvefleet_step(f"Remove the migrate lock of {label}", f"{PROGRAM} guest.unlock {vmid}")
+    if promise.running and guest.state is GuestState.STOPPED:
+        yield pvefleet_step(f"Start {label}", f"{PROGRAM} guest.start {vmid}")

@@ -1,0 +1,69 @@
+"""The gate of a step that stops the provider of a storage or of the QDevice.
+
+The plan makes the same checks. By the time of the step, a guest may have been started, or may have failed to stop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from functools import partial
+
+from pvefleet.engine.steps import ActionStep
+from pvefleet.engine.targets import Access
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
+from pvefleet.features.guests import providers
+from pvefleet.features.guests.provider_findings import (
+    planned_quorum_findings,
+    planned_storage_findings,
+    running_dependents,
+)
+from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.verdict import MET, Verdict, unmet
+
+READS = providers.READS | {HA}
+
+
+def with_provider_gate(
+    step: ActionStep, observe: Callable[[Reads], ClusterFacts], accepted: Collection[str]
+) -> ActionStep:
+    """Return *step* with the gate if it stops a provider. Other steps need no further facts."""
+    vmids = {
+        target.vmid
+        for target in step.targets
+        if target.access in (Access.INTERRUPTS, Access.DISCARDS) and not (target.snapshot or target.job)
+    }
+    if not (vmids or step.stops_node):
+        return step
+    facts = observe(READS)
+    found = providers.current_providers(facts)
+    # A guest must stay stoppable without /etc/pve, but a node waits until it is known what it provides.
+    may_provide = bool(step.stops_node) and not replication_view(facts).storages.is_read
+    # A providing guest can move to the node before the node is stopped.
+    if not may_provide and not any(step.stops_node or provider.vmid in vmids for provider in found.all):
+        return step
+    nodes = (step.stops_node,) if step.stops_node else ()
+    check = partial(providers_can_stop, nodes=nodes, vmids=vmids, accepted=accepted)
+    return step.with_gate(check, reads=READS)
+
+
+def providers_can_stop(
+    facts: ClusterFacts, *, nodes: Collection[str], vmids: Collection[int], accepted: Collection[str]
+) -> Verdict:
+    """Check that no running guest loses its disks, and that quorum holds, if *nodes* and the guests *vmids* stop."""
+    if not replication_view(facts).storages.is_read or not guest_inventory(facts).known:
+        return unmet("storage.cfg or the guest list could not be read, so it is unknown which guests lose their disks")
+    guests = guests_by_vmid(facts)
+    running = {vmid for vmid in vmids if vmid in guests and guests[vmid].state is not GuestState.STOPPED}
+    outage = providers.outage_of(facts, nodes=nodes, vmids=running)
+    findings = (
+        *planned_storage_findings(outage, running_dependents(facts, outage)),
+        *planned_quorum_findings(facts, outage, nodes),
+    )
+    for finding in findings:
+        if f"{finding.code}:{finding.subject}" not in accepted:
+            return unmet(f"{finding.message} ({finding.code})")
+    return MET

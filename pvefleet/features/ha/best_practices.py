@@ -1,0 +1,385 @@
+"""Best-practice checks of HA: whether HA could recover its resources if any one node failed now.
+
+Each started HA resource needs its disks and devices on every node that its rules allow, and enough memory on the node
+that HA would choose. HA itself checks none of that. Votes, links and daemons are covered by other findings.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.ha import GUEST_BOUND_TO_ITS_NODE, HARDWARE_WATCHDOG_UNUSED, NODE_WOULD_RUN_OUT_OF_MEMORY
+from pvefleet.core.findings.kind import PlaceholderValue
+from pvefleet.core.formatting import count, listed, size
+from pvefleet.core.storage.types import is_shared
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.features.guests.needs import Needs, needs_from_config
+from pvefleet.features.guests.placement.fit import Doubt, doubt_findings
+from pvefleet.features.guests.placement.node_fit import can_start
+from pvefleet.features.guests.placement.target_node import target_node
+from pvefleet.features.guests.replicas.coverage import steps_before_move
+from pvefleet.features.ha.estimate import check_target_fit, estimate_placement, guest_size
+from pvefleet.features.ha.forecast import PredictedOutcome
+from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.ha.rule_conflicts import abbreviate_names
+from pvefleet.model.ha.rules import allowed_nodes_by_sid
+from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.membership import Membership
+from pvefleet.model.names import node_names
+from pvefleet.model.nodes.health import unread_source_findings
+from pvefleet.model.quorum.state import quorum_row
+from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.replicas.volumes import local_disks
+
+_STARTED_STATES = frozenset({None, "enabled", "started"})
+"""The requested states in which HA keeps a guest running."""
+_MAX_EVIDENCE_LINES = 40
+"""The maximum number of guests in the evidence of one finding."""
+SOFTDOG_NAME = "Software Watchdog"
+"""The kernel's name for softdog."""
+
+
+@dataclass(frozen=True, slots=True)
+class _StartedResource:
+    """An HA resource whose requested state is ``started``.
+
+    Attributes:
+        other_nodes: the other nodes on which its rules allow HA to start it.
+        replica_nodes: the nodes to which its disks are replicated.
+    """
+
+    sid: str
+    guest: Guest
+    needs: Needs
+    other_nodes: frozenset[str]
+    replica_nodes: frozenset[str]
+
+    @property
+    def blockers(self) -> tuple[str, ...]:
+        """Why the guest cannot leave its node. A replica that only some nodes lack is a replication finding."""
+        unreplicated = (
+            [] if self.replica_nodes else [f"disk {disk.key} is local and not replicated" for disk in self.needs.disks]
+        )
+        return *self.needs.node_bound, *unreplicated, *self.needs.devices
+
+
+def best_practice_findings(
+    facts: ClusterFacts, members: Membership, *, reported: Collection[int] = ()
+) -> Iterator[Finding]:
+    """Yield findings for anything that would prevent a recovery after a node failure.
+
+    Requires HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM; data that was not read is not judged. Guests are
+    checked only if HA keeps them running. *reported* contains the IDs of guests that the caller has already reported
+    as unable to leave their node.
+    """
+    ha = build_ha_model(facts)
+    yield from watchdog_findings(ha)
+    protected = tuple(_started_resources(facts, ha))
+    if protected:
+        yield from _memory_findings(facts, members, ha, protected)
+        yield from _pinned_guest_findings(
+            facts, [resource for resource in protected if resource.guest.vmid not in reported]
+        )
+        yield from _storage_findings(facts, protected)
+        yield from _mapping_findings(facts, protected)
+        yield from _other_requirement_findings(facts, protected)
+        for node in facts.responding_nodes:
+            if node.has(ROOM):
+                yield from unread_source_findings(
+                    node, (node[ROOM].machinery, node[ROOM].storages, node[ROOM].mappings)
+                )
+
+
+def _started_resources(facts: ClusterFacts, ha: HaModel) -> Iterator[_StartedResource]:
+    storages = replication_view(facts).storages.or_none
+    if not ha.resources.or_none or storages is None:
+        return
+    nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
+    allowed = allowed_nodes_by_sid(ha)
+    replica_nodes: dict[int, set[str]] = defaultdict(set)
+    for job in replication_view(facts).jobs:
+        if job.remove_job is None:
+            replica_nodes[job.guest].add(job.target)
+    for guest in guest_inventory(facts).guests:
+        sid = sid_of(guest)
+        resource = ha.resources.value.get(sid)
+        if resource is None or resource.state not in _STARTED_STATES or guest.conf is None or guest.outside:
+            continue
+        requirements = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
+        other_nodes = (allowed.get(sid, nodes) & nodes) - {guest.node}
+        yield _StartedResource(sid, guest, requirements, other_nodes, frozenset(replica_nodes.get(guest.vmid, ())))
+
+
+def _memory_findings(
+    facts: ClusterFacts, members: Membership, ha: HaModel, protected: Sequence[_StartedResource]
+) -> Iterator[Finding]:
+    """Yield a finding for each node that lacks the memory for what HA would recover there, as ``ha.what-if`` does.
+
+    The check is skipped if a node is offline or in maintenance, or if HA is disarmed. These have their own findings.
+    """
+    all_online = all(lrm.member and ha.node_states.get(lrm.name, "online") == "online" for lrm in ha.lrms)
+    free = {
+        node.name: node[ROOM].machinery.value.free for node in facts.responding_nodes if node[ROOM].machinery.or_none
+    }
+    if not all_online or not free or (ha.manager and ha.manager.disarm):
+        return
+    nodes, quorum = ha.available_nodes.or_else(frozenset()), quorum_row(facts, members)
+    votes = {peer.name: peer.votes for peer in members.peers}
+    failing: dict[str, list[str]] = defaultdict(list)
+    peak: Counter[str] = Counter()
+    for lost in sorted(nodes):
+        if quorum.total is None or quorum.needed is None or quorum.total - votes.get(lost, 0) < quorum.needed:
+            continue  # Without quorum HA would start nothing. The vote count has its own finding.
+        survivors = nodes - {lost}
+        displaced_memory = sum(
+            guest_size(resource.guest).memory for resource in protected if resource.guest.node == lost
+        )
+        if displaced_memory <= min((free.get(node, 0) for node in survivors), default=0):
+            continue  # Every other node has enough memory for all of these guests.
+        demand = _additional_memory(facts, estimate_placement(facts, ha, lost=frozenset({lost})).outcomes, protected)
+        for node in sorted(survivors & free.keys()):
+            if demand[node] > free[node]:
+                failing[node].append(lost)
+                peak[node] = max(peak[node], demand[node])
+    for node, lost_nodes in failing.items():
+        cause = lost_nodes[0] if len(lost_nodes) == 1 else f"one of {listed(lost_nodes)}"
+        effect = f"HA would move guests with {size(peak[node])} of memory to {node}, which has {size(free[node])} free"
+        fix = (
+            manual_step("Free memory on {subject}, or make some guests prefer another node"),
+            pvefleet_step("Simulate the failure", "pvefleet ha.what-if --lost {lost}"),
+        )
+        yield NODE_WOULD_RUN_OUT_OF_MEMORY.finding(node, f"if {cause} failed, {effect}", fix=fix, lost=lost_nodes[0])
+
+
+def _additional_memory(
+    facts: ClusterFacts, outcomes: Mapping[str, PredictedOutcome], protected: Sequence[_StartedResource]
+) -> Counter[str]:
+    """Return the additional memory that each node would have to provide."""
+    demand: Counter[str] = Counter()
+    for resource in protected:
+        outcome = outcomes.get(resource.sid)
+        if outcome is None or not outcome.runs or outcome.target in ("", outcome.source):
+            continue
+        if not check_target_fit(facts, resource.guest, outcome).obstacles:
+            demand[outcome.target] += guest_size(resource.guest).memory
+            if resource.guest.state is GuestState.RUNNING:
+                demand[outcome.source] -= guest_size(resource.guest).memory
+    return demand
+
+
+def _pinned_guest_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+    """Yield a finding for the guests that can start only on their current node although their rules allow others."""
+    pinned = [resource for resource in protected if resource.other_nodes and resource.blockers]
+    if pinned:
+        fix, names = next(filter(None, (_fix_for_pinned_guest(facts, resource) for resource in pinned)), ((), {}))
+        message = f"{count(len(pinned), 'HA resource')} cannot start on another node: {_names(pinned)}"
+        evidence = [
+            f"{resource.sid} {resource.guest.name or ''}".rstrip() + f": {'; '.join(resource.blockers)}"
+            for resource in pinned
+        ]
+        subject = facts.cluster or facts.here or "cluster"
+        vmids = [resource.guest.vmid for resource in pinned]
+        yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _truncate(evidence), fix=fix, affected=vmids, **names)
+
+
+def _fix_for_pinned_guest(
+    facts: ClusterFacts, resource: _StartedResource
+) -> tuple[Fix, dict[str, PlaceholderValue]] | None:
+    """Return a fix for one guest and the values for its placeholders, or None if no fix is known."""
+    vmid, node, conf = resource.guest.vmid, resource.guest.node, resource.guest.conf
+    if resource.needs.devices:
+        fix: Fix = (
+            remark("HA waits for the node after a failure if the guest is restricted to it"),
+            pvefleet_step(
+                "restrict it to that node",
+                "pvefleet ha.add-rule {name} --guests {guest} --prefer {node} --strict",
+                condition="If the guest needs a device that only {node} has",
+            ),
+        )
+        return fix, {"name": f"home-{vmid}", "guest": vmid, "node": node}
+    storages, working = replication_view(facts).storages.or_else({}), _active_storages(facts)
+    disks = list(local_disks(conf, storages)) if conf else []
+    if not resource.needs.node_bound:
+        used = {disk.name.partition(":")[0] for disk in disks}
+        target = next((other for other in sorted(resource.other_nodes) if used <= working.get(other, frozenset())), "")
+        fix = (
+            pvefleet_step(
+                "Move the disks to shared storage, or replicate them to every node on which HA may start the guest",
+                "pvefleet replication.create {guest} {node}",
+            ),
+        )
+        return (fix, {"guest": vmid, "node": target}) if target else None
+    is_vm = resource.guest.type == "qemu"
+    content = "images" if is_vm else "rootdir"
+    shared = (
+        storage.id
+        for storage in storages.values()
+        if is_shared(storage) and content in (storage.content or ("images",))
+    )
+    shared_storage = next(
+        (name for name in shared if all(name in working.get(member, ()) for member in (node, *resource.other_nodes))),
+        "",
+    )
+    disk = next((disk for disk in disks if not disk.name.startswith("/")), None)
+    if not shared_storage or not disk:
+        return None
+    move = ("qm", "disk", "move") if is_vm else ("pct", "move-volume")
+    fix = (
+        *steps_before_move(replication_view(facts), vmid, disk),
+        native_step("Move the disks to shared storage, on {node}", "{change}", node="{node}"),
+    )
+    return fix, {"node": node, "change": (*move, str(vmid), disk.key, shared_storage, "--delete", "1")}
+
+
+def _active_storages(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
+    """Return the active storages of each node that reported its storage status."""
+    return {
+        node.name: frozenset(storage.name for storage in node[ROOM].storages.value if storage.status == "active")
+        for node in facts.responding_nodes
+        if node[ROOM].storages.is_read
+    }
+
+
+def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+    """Yield a finding for each storage that is not enabled or not active on a node where HA may start its guests."""
+    names = node_names(facts)
+    configured, working = replication_view(facts).storages.or_else({}), _active_storages(facts)
+    for name, users in _group_by_use(protected, lambda resource: resource.needs.storages):
+        storage = configured.get(name)
+        if storage is None or storage.disabled:
+            continue
+        needed_on = frozenset(node for resource in users for node in resource.other_nodes)
+        enabled_on = frozenset(names.in_inventory(node) for node in storage.nodes) or needed_on
+        if left_out := needed_on - enabled_on:
+            nodes = [*storage.nodes, *(node.pve_name for node in facts.nodes if node.name in left_out)]
+            nodes += sorted(left_out.difference(names.cluster_names))
+            fix = (
+                manual_step(
+                    "exclude them with a strict node affinity rule", condition="If those nodes cannot reach the storage"
+                ),
+                native_step(
+                    "add them to the storage's node list, on {node}",
+                    "pvesm set {subject} --nodes {nodes}",
+                    node="{node}",
+                    condition="Otherwise",
+                ),
+            )
+            yield GUEST_BOUND_TO_ITS_NODE.finding(
+                name,
+                f"storage {name} is not enabled on {_describe_affected(left_out, users)}",
+                fix=fix,
+                node=users[0].guest.node,
+                nodes=",".join(nodes),
+            )
+        if down := [node for node in sorted(needed_on & enabled_on) if node in working and name not in working[node]]:
+            yield GUEST_BOUND_TO_ITS_NODE.finding(
+                name,
+                f"storage {name} is not active on {_describe_affected(down, users)}",
+                fix=(
+                    native_step(
+                        "Check the storage on {node}",
+                        "pvesm status --storage {subject}; journalctl -u pvestatd -n 50",
+                        node="{node}",
+                    ),
+                ),
+                node=down[0],
+            )
+
+
+def _mapping_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+    """Yield a finding for each resource mapping that has no device on a node where HA may start its guests."""
+    names = node_names(facts)
+    mappings = next((node[ROOM].mappings.value for node in facts.responding_nodes if node[ROOM].mappings.or_none), ())
+    mapped_nodes = {mapping.name: frozenset(names.in_inventory(node) for node in mapping.nodes) for mapping in mappings}
+    for name, users in _group_by_use(protected, lambda resource: [device.name for device in resource.needs.mapped]):
+        available_on = mapped_nodes.get(name)
+        if available_on and (
+            missing_on := frozenset(node for resource in users for node in resource.other_nodes) - available_on
+        ):
+            fix = (
+                pvefleet_step(
+                    "Add a device of each missing node to the mapping, or restrict the guests to the nodes that have "
+                    "one",
+                    "pvefleet ha.add-rule {name} --guests {guests} --prefer {nodes} --strict",
+                ),
+            )
+            yield GUEST_BOUND_TO_ITS_NODE.finding(
+                name,
+                f"resource mapping {name} has no device on {_describe_affected(missing_on, users)}",
+                fix=fix,
+                name=f"with-{name}",
+                guests=",".join(str(resource.guest.vmid) for resource in users if resource.other_nodes & missing_on),
+                nodes="/".join(sorted(available_on)),
+            )
+
+
+def _other_requirement_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+    """Yield the nodes that lack a bridge, a file, a CPU feature or the QEMU version for a guest that HA may start."""
+    nodes = {
+        node.name: target_node(facts, node.name) for node in facts.responding_nodes if node[ROOM].machinery.or_none
+    }
+    doubts: dict[int, list[Doubt]] = defaultdict(list)
+    unfit: dict[str, dict[str, str]] = defaultdict(dict)
+    for guest in protected:
+        # Storages and devices have their own findings, with a specific fix.
+        requirements = replace(guest.needs, storages=frozenset(), devices=(), mapped=())
+        for name in sorted(guest.other_nodes & nodes.keys()):
+            fit = can_start(requirements, nodes[name])
+            if fit.obstacles:
+                unfit[name][guest.sid] = fit.why
+            else:
+                doubts[guest.guest.vmid] += fit.doubts
+    fix = (
+        manual_step("Provide what is missing on {subject}, or exclude that node with a strict node affinity rule"),
+        pvefleet_step("List the rules", "pvefleet ha.rules"),
+    )
+    for name, reasons in sorted(unfit.items()):
+        message = f"HA may start {abbreviate_names(list(reasons))} on {name}, where the start would fail"
+        evidence = [f"{sid}: {reason}" for sid, reason in reasons.items()]
+        vmids = [resource.guest.vmid for resource in protected if resource.sid in reasons]
+        yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, _truncate(evidence), fix=fix, affected=vmids)
+    yield from doubt_findings(doubts, report=True)
+
+
+def _group_by_use(
+    protected: Sequence[_StartedResource], uses: Callable[[_StartedResource], Iterable[str]]
+) -> Sequence[tuple[str, Sequence[_StartedResource]]]:
+    """Return each name that *uses* yields, sorted, with the resources that use it."""
+    users: dict[str, list[_StartedResource]] = defaultdict(list)
+    for resource in protected:
+        for name in uses(resource):
+            users[name].append(resource)
+    return sorted(users.items())
+
+
+def _describe_affected(nodes: Collection[str], users: Sequence[_StartedResource]) -> str:
+    """Describe *nodes* and the guests that HA may start on them."""
+    affected = [resource for resource in users if resource.other_nodes.intersection(nodes)]
+    return f"{listed(sorted(nodes))}, where HA may start {_names(affected)}"
+
+
+def _names(guests: Sequence[_StartedResource]) -> str:
+    return abbreviate_names([resource.sid for resource in guests])
+
+
+def _truncate(lines: Sequence[str]) -> list[str]:
+    omitted = len(lines) - _MAX_EVIDENCE_LINES
+    return [*lines[:_MAX_EVIDENCE_LINES], *([f"and {omitted} more"] if omitted > 0 else [])]
+
+
+def watchdog_findings(ha: HaModel) -> Iterator[Finding]:
+    """Yield a finding for each node with HA resources that uses softdog although another module is configured."""
+    nodes_with_resources = {service.node for service in ha.services.values()}
+    for lrm in ha.lrms:
+        module = lrm.watchdog.module if lrm.watchdog and lrm.watchdog.driver == SOFTDOG_NAME else ""
+        if lrm.name in nodes_with_resources and module not in ("", "softdog"):
+            message = f"{lrm.name} is configured for the hardware watchdog {module}, but uses softdog"
+            evidence = [f"WATCHDOG_MODULE={module} in /etc/default/pve-ha-manager", f"watchdog0 is {SOFTDOG_NAME}"]
+            yield HARDWARE_WATCHDOG_UNUSED.finding(lrm.name, message, evidence)

@@ -1,0 +1,162 @@
+"""Pure functions that build the HA reports from facts, and HA's part of the cluster-wide reports."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
+from pvefleet.features.ha.blocked_recovery import blocking_resources
+from pvefleet.features.ha.migration_loops import migration_loop_findings
+from pvefleet.features.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary
+from pvefleet.features.ha.report_rows import group_rows, manager_row, node_rows, rule_rows, service_rows, summarize_ha
+from pvefleet.features.ha.rule_compliance import RuleEvaluation, evaluate_rules
+from pvefleet.features.ha.rule_findings import group_findings, ha_file_findings, ha_source_findings, rule_findings
+from pvefleet.features.ha.status_findings import lrm_findings, manager_findings, resource_findings
+from pvefleet.features.ha.suspended_rules import suspended_rule_findings
+from pvefleet.features.reporting.fields import common_fields, sort_by_severity
+from pvefleet.model.ha.rule_kinds import RuleKind
+from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.membership import Membership, membership
+from pvefleet.model.names import node_names
+from pvefleet.model.nodes.health import node_findings
+from pvefleet.model.nodes.unreachable import unreachable_node_findings
+from pvefleet.model.nodes.write_failures import write_failure_findings
+from pvefleet.model.quorum.state import corosync_findings, quorum_findings, quorum_row
+
+
+def ha_report(facts: ClusterFacts) -> HaReport:
+    """Return the report of ``ha.status``. Requires the HA section, and HA_HISTORY for the last failover."""
+    members = membership(facts)
+    view = build_ha_model(facts)
+    judged = evaluate_rules(view)
+    services = service_rows(facts, view, judged)
+    findings = [*_underlying_findings(facts, members), *_all_ha_findings(facts, members, view, judged, services)]
+    last, journal_nodes = _last_failover(facts, view)
+    return HaReport(
+        **common_fields(facts, findings),
+        quorum=quorum_row(facts, members),
+        summary=summarize_ha(view, services),
+        manager=manager_row(view),
+        last_failover=last,
+        failovers_seen=journal_nodes,
+        groups=tuple(replace(row, comment="") for row in group_rows(judged)),
+        services=services,
+        rules=tuple(replace(row, comment="") for row in rule_rows(judged)),
+        nodes=node_rows(view),
+    )
+
+
+def ha_rules_report(facts: ClusterFacts) -> HaRulesReport:
+    """Return the report of ``ha.rules``."""
+    members = membership(facts)
+    view = build_ha_model(facts)
+    judged = evaluate_rules(view)
+    rules = [evaluation for evaluation in judged if evaluation.constraint.kind is not RuleKind.GROUP]
+    services = service_rows(facts, view, rules)
+    findings = [*_underlying_findings(facts, members), *_rule_and_file_findings(facts, members, view, rules)]
+    return HaRulesReport(
+        **common_fields(facts, findings),
+        seen_by=view.source_node,
+        rules=rule_rows(judged),
+        services=tuple(row for row in services if row.placements),
+    )
+
+
+def ha_groups_report(facts: ClusterFacts) -> HaGroupsReport:
+    """Return the report of ``ha.groups``."""
+    members = membership(facts)
+    view = build_ha_model(facts)
+    judged = evaluate_rules(view)
+    groups = [evaluation for evaluation in judged if evaluation.constraint.kind is RuleKind.GROUP]
+    services = service_rows(facts, view, groups)
+    findings = [*_underlying_findings(facts, members), *_rule_and_file_findings(facts, members, view, groups)]
+    supports_rules = view.all_support_rules
+    return HaGroupsReport(
+        **common_fields(facts, findings),
+        seen_by=view.source_node,
+        migrated=None
+        if not view.groups.is_read or supports_rules is None
+        else supports_rules and not view.groups.value,
+        groups=group_rows(judged),
+        services=tuple(row for row in services if row.placements),
+    )
+
+
+def ha_summary(facts: ClusterFacts) -> HaSummary:
+    """Return the one-line summary of HA for a cluster-wide report."""
+    view = build_ha_model(facts)
+    return summarize_ha(view, service_rows(facts, view, evaluate_rules(view)))
+
+
+def ha_findings(facts: ClusterFacts, members: Membership) -> tuple[Finding, ...]:
+    """Return only the findings about HA, for a report that already has those about nodes, quorum and pmxcfs."""
+    view = build_ha_model(facts)
+    judged = evaluate_rules(view)
+    return sort_by_severity(_all_ha_findings(facts, members, view, judged, service_rows(facts, view, judged)))
+
+
+def _all_ha_findings(
+    facts: ClusterFacts,
+    members: Membership,
+    view: HaModel,
+    evaluations: tuple[RuleEvaluation, ...],
+    services: tuple[HaServiceRow, ...],
+) -> list[Finding]:
+    subject = facts.cluster or facts.here or "cluster"
+    return [
+        *manager_findings(facts, view, subject),
+        *lrm_findings(facts, view),
+        *resource_findings(view, evaluations, services, subject),
+        *migration_loop_findings(facts, view),
+        *_rule_and_file_findings(facts, members, view, evaluations),
+    ]
+
+
+def _rule_and_file_findings(
+    facts: ClusterFacts, members: Membership, view: HaModel, evaluations: Sequence[RuleEvaluation]
+) -> list[Finding]:
+    return [
+        *rule_findings(view, evaluations, members),
+        *suspended_rule_findings(facts, view),
+        *group_findings(view, facts.cluster or facts.here or "cluster"),
+        *ha_file_findings(facts, view),
+        *ha_source_findings(facts, view),
+    ]
+
+
+def _underlying_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:
+    """Return the findings about what HA depends on: quorum, unreachable nodes, corosync, pmxcfs, clocks, versions."""
+    return [
+        *quorum_findings(facts, members),
+        *unreachable_node_findings(facts, members),
+        *corosync_findings(facts),
+        *node_findings(facts),
+        *write_failure_findings(facts),
+    ]
+
+
+def _last_failover(facts: ClusterFacts, view: HaModel) -> tuple[FailoverRow | None, tuple[str, ...]]:
+    """Return the last failover in any node's journal, and the nodes that were searched. The master can change."""
+    names = node_names(facts)
+    failovers_by_node = {
+        node.name: failovers.value
+        for node in facts.responding_nodes
+        if (failovers := node[HA].failovers) and failovers.is_read
+    }
+    # The CRM logs a recovery before the attempt, which fails for a blocking resource.
+    blocking = blocking_resources(view)
+    last = max(
+        (entry for failovers in failovers_by_node.values() for entry in failovers if entry.sid not in blocking),
+        key=lambda failover: failover.at,
+        default=None,
+    )
+    if last is None:
+        # Only the latest entries are read, so failed attempts can hide an earlier failover.
+        return None, () if any(failovers_by_node.values()) else tuple(failovers_by_node)
+    at = datetime.fromtimestamp(int(last.at), tz=UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    row = FailoverRow(at, last.sid, names.in_inventory(last.source), names.in_inventory(last.target))
+    return row, tuple(failovers_by_node)

@@ -1,0 +1,285 @@
+"""``ha.disarm`` and ``ha.arm``: suspend HA for work on the whole cluster, and resume it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from typing import ClassVar
+
+from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import named
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Confirmation, Procedure, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.steps import Revert
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import COROSYNC
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.section import Reads, Section
+from pvefleet.features.guests import start_checks
+from pvefleet.features.guests.backup import standby
+from pvefleet.features.guests.steps import guest_state
+from pvefleet.features.guests.steps.state_deviations import GuestPromise
+from pvefleet.features.ha import disarm_steps, impact, keep_in_place, keep_stopped, saved_states, systemd_services
+from pvefleet.features.ha.forced_stop import shutdown_warning
+from pvefleet.features.ha.keep_in_place import KeptGuest
+from pvefleet.features.ha.resource_steps import IGNORED, STARTED, ha_manager_node, settings_of
+from pvefleet.features.ha.standby_gate import started_by_armed_ha, with_standby_gate
+from pvefleet.model.cluster_health import offline_and_unreachable
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.guests.running import is_running
+from pvefleet.model.ha.state import HaModel, build_ha_model, is_natively_disarmed
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The state of HA on which the plan depends.
+
+    Attributes:
+        through: the node on which ``ha-manager`` runs.
+        used: whether there are any HA resources.
+        disarmed: whether HA is disarmed or disarming.
+        frozen: the frozen resources on offline nodes. HA does not recover them after it is armed.
+        service_nodes: the nodes in the order in which their HA services are stopped, if HA is disarmed by that method.
+        waiting: the queued commands that the CRM runs when it starts again.
+        promises: the guests that HA starts or stops once it is armed.
+        offline: the offline nodes without which the CRM disarms HA.
+        kept: the guests that HA must not migrate, because that would overwrite unreplicated data.
+        stay_stopped: the ignored resources whose guests HA would start when it is armed.
+    """
+
+    through: str
+    used: bool
+    disarmed: bool
+    frozen: tuple[str, ...] = ()
+    service_nodes: tuple[str, ...] = field(default=(), metadata=stored_as("services"))
+    waiting: tuple[str, ...] = ()
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+    offline: tuple[str, ...] = ()
+    kept: tuple[KeptGuest, ...] = ()
+    stay_stopped: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _SwitchHa(Procedure[Premise]):
+    reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, HA})
+
+
+@dataclass(frozen=True, slots=True)
+class DisarmHa(_SwitchHa):
+    """Disarm HA. *mode* is the resource mode while HA is disarmed: ``freeze`` or ``ignore``."""
+
+    name: ClassVar[str] = "ha.disarm"
+    traits = Traits(depends_on=("version",), edits_cluster_files=False)
+
+    mode: str = "freeze"
+
+    @property
+    def summary(self) -> str:
+        return "disarm HA"
+
+    def detailed_summary(self, premise: Premise) -> str:
+        """Return the summary, and mention the stopped services if the CRM does not support ``disarm-ha``."""
+        if not premise.service_nodes:
+            return self.summary
+        nodes = named(premise.service_nodes, "node")
+        return f"disarm HA by stopping the LRM and CRM on {nodes}; guests keep running without HA protection"
+
+    @property
+    def nothing_to_do_reason(self) -> str:
+        return "HA is already disarmed or has no resources"
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Record the current state of HA, and whether it must be disarmed by stopping its services."""
+        view = _require_ha_model(facts)
+        offline = offline_and_unreachable(facts)
+        disarmed = is_natively_disarmed(view) or systemd_services.are_ha_services_stopped(facts, offline=offline).met
+        services = (
+            () if disarmed or systemd_services.all_support_disarm(facts) else systemd_services.service_stop_order(facts)
+        )
+        through = ha_manager_node(facts, view)
+        return Premise(through, view.has_resources, disarmed, service_nodes=services, offline=offline)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """State that the guests lose their HA protection."""
+        return ("no downtime; HA does not restart or recover any guest until it is armed again",)
+
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield pvefleet_step("HA recovers no guests until you arm it again", f"{PROGRAM} ha.arm")
+        if outcome.applied and outcome.premise.service_nodes:
+            for node in outcome.premise.offline:
+                yield remark(
+                    f"The HA services of {node} start when it boots, and may arm its watchdog. Then run ha.disarm again"
+                )
+            if self.mode != "ignore":
+                yield remark(
+                    "While HA is disarmed, qm and pct requests for HA resources stay queued. A node that shuts down or "
+                    "reboots kills its running HA guests"
+                )
+        if outcome.stuck:
+            yield pvefleet_step(
+                "Never kill an LRM: the watchdog would reset its node. An LRM does not stop while HA is "
+                "migrating one of its resources. To release that resource, run ha-manager set SID --state "
+                "ignored. Find the resource",
+                f"{PROGRAM} ha.status",
+            )
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield the step that disarms HA; nothing if HA is already disarmed or has no resources."""
+        if premise.used and not premise.disarmed:
+            rearm = disarm_steps.arm_step(premise.through, start_services_on=premise.service_nodes)
+            step = disarm_steps.disarm_step(
+                premise.through,
+                self.mode,
+                stop_services_on=premise.service_nodes,
+                offline=premise.offline,
+                revert=Revert.on_abort(rearm),
+            )
+            yield Lane((step,))
+
+
+@dataclass(frozen=True, slots=True)
+class ArmHa(_SwitchHa):
+    """Arm HA again, once every node is online or confirmed down.
+
+    Attributes:
+        stated_off: pairs of a node and the operator's statement of how it is known to be off, if no BMC can confirm
+            that.
+    """
+
+    name: ClassVar[str] = "ha.arm"
+    reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | guest_state.READS | keep_in_place.READS | {EVIDENCE}
+    traits = Traits(step_guard=with_standby_gate)
+
+    stated_off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))
+
+    @property
+    def summary(self) -> str:
+        return "arm HA"
+
+    def detailed_summary(self, premise: Premise) -> str:
+        """Return the summary, with the queued commands and shutdowns that HA carries out as soon as it is armed."""
+        queued = f"; the CRM then runs its queued commands: {', '.join(premise.waiting)}" if premise.waiting else ""
+        stopped = [promise for promise in premise.promises if not promise.running]
+        if not stopped:
+            return f"{self.summary}{queued}"
+        labels = named([promise.label for promise in stopped], "guest")
+        return (
+            f"{self.summary}{queued}; HA shuts down {labels} ({shutdown_warning([promise.sid for promise in stopped])})"
+        )
+
+    @property
+    def nothing_to_do_reason(self) -> str:
+        return "HA is already armed"
+
+    def further_reads(self, facts: ClusterFacts) -> Reads:
+        return start_checks.READS | standby.READS if _arming_starts_guests(facts) else frozenset()
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield what forbids the start of an HA guest: an instance on a standby, or unexplained data."""
+        if _arming_starts_guests(facts):
+            vmids = started_by_armed_ha(facts)
+            yield from standby.start_findings(facts, vmids)
+            yield from start_checks.data_findings(facts, vmids)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Record how HA was disarmed: by the CRM command, or by stopping its services on at least some nodes."""
+        view = _require_ha_model(facts)
+        natively_disarmed = is_natively_disarmed(view)
+        services_stopped = _are_services_stopped(facts, view)
+        services = systemd_services.service_stop_order(facts) if services_stopped and not natively_disarmed else ()
+        kept = keep_in_place.guests_to_keep(facts) if natively_disarmed or services else ()
+        ignored = keep_in_place.ignored_sids(kept)
+        queue = view.files.commands.or_none if services and view.files else None
+        return Premise(
+            ha_manager_node(facts, view),
+            view.has_resources,
+            disarmed=natively_disarmed or bool(services),
+            frozen=disarm_steps.frozen_on_offline_nodes(facts, view),
+            service_nodes=services,
+            waiting=queue.lines if queue else (),
+            promises=tuple(promise for promise in _pending_changes(facts, view) if promise.sid not in ignored),
+            kept=kept,
+            stay_stopped=keep_stopped.ignored_resources_that_would_start(facts),
+        )
+
+    @property
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(stated_off=self.stated_off)
+
+    def confirmation(self, premise: Premise | None) -> Confirmation:  # noqa: ARG002
+        """Return the text that the operator must type to confirm that the nodes are off."""
+        return Confirmation(self.special_hosts.off_confirmation)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Name the guests that HA starts or shuts down as soon as it is armed, and those that it must not move."""
+        lines = impact.state_change_impact(
+            starting=[promise.sid for promise in premise.promises if promise.running],
+            stopping=[promise.sid for promise in premise.promises if not promise.running],
+        )
+        return (*lines, *(guest.explanation for guest in premise.kept))
+
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        for sid in outcome.premise.frozen if outcome.applied else ():
+            yield native_step(
+                f"{sid} stays frozen because its node is down. To have HA recover it, run ha-manager set {sid} "
+                f"--state ignored, wait until {PROGRAM} ha.status shows it as ignored, then run",
+                f"ha-manager set {sid} --state started",
+                node="",
+            )
+        if outcome.applied:
+            yield from keep_in_place.advice(outcome.premise.kept)
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield the step that arms HA and the verification of its guests; nothing if HA is armed."""
+        if premise.disarmed:
+            # Fail immediately instead of waiting for an offline node: the operator wants the answer now.
+            ignored = keep_in_place.ignored_sids(premise.kept)
+            arm = disarm_steps.arm_step(
+                premise.through,
+                start_services_on=premise.service_nodes,
+                left_ignored=ignored,
+                gate_timeout=0.0,
+                atomic=True,
+            )
+            keep = keep_in_place.keep_steps(premise.kept, through=premise.through)
+            arming = keep_stopped.around_arm_step(arm, premise.stay_stopped, through=premise.through)
+            yield Lane((*keep, *arming, *guest_state.verification_step(premise.promises)))
+
+
+def _are_services_stopped(facts: ClusterFacts, view: HaModel) -> bool:
+    return bool(systemd_services.nodes_with_stopped_lrm(facts, view)) or saved_states.has_saved_states(view)
+
+
+def _arming_starts_guests(facts: ClusterFacts) -> bool:
+    """Return whether HA is disarmed, and would start a guest that is not known to be running."""
+    view = build_ha_model(facts)
+    if not (is_natively_disarmed(view) or _are_services_stopped(facts, view)):
+        return False
+    vmids = started_by_armed_ha(facts)
+    guests = (guest for guest in guest_inventory(facts).guests if guest.vmid in vmids)
+    return not all(is_running(facts, guest.node, guest.vmid) for guest in guests)
+
+
+def _pending_changes(facts: ClusterFacts, view: HaModel) -> Iterator[GuestPromise]:
+    """Yield the requested state of each HA resource that is known to differ from it. HA skips resources in error."""
+    for present in guest_state.promise_unchanged(guest_inventory(facts).guests):
+        resource, service = view.resources.value.get(present.sid), view.services.get(present.sid)
+        if resource is None or resource.state == IGNORED or (service and service.state == "error"):
+            continue
+        if (settings_of(resource).state == STARTED) != present.running:
+            yield replace(present, running=not present.running)
+
+
+def _require_ha_model(facts: ClusterFacts) -> HaModel:
+    view = build_ha_model(facts)
+    if view.files is None:
+        raise Refused("the HA configuration (/etc/pve/ha) could not be read on any node")
+    return view

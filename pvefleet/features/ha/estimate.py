@@ -1,0 +1,183 @@
+"""Estimates from a cluster's facts of where the CRM would place guests, and whether those moves would work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
+from pvefleet.engine.reports.runs import GuestMove
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.features.guests.listing import memory_mib
+from pvefleet.features.guests.needs import MIB
+from pvefleet.features.guests.placement.fit import Fit, doubt_findings
+from pvefleet.features.guests.placement.node_fit import can_migrate, can_recover
+from pvefleet.features.ha.forecast import OutcomeKind, PredictedOutcome, simulate_crm
+from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.ha.node_selection import Capacity, NodeLoads, placement_constraints
+from pvefleet.model.ha.state import HaModel
+from pvefleet.model.nodes.releases import CRM_COUNTS_ALL_GUESTS_SINCE, pve_release
+
+BASIC, STATIC = "basic", "static"
+
+
+@dataclass(frozen=True, slots=True)
+class Estimate:
+    """The predicted outcome of each HA resource, by resource ID.
+
+    Attributes:
+        simulated_scheduler: the scheduler that the estimate simulated: ``basic`` or ``static``.
+        configured_scheduler: the scheduler that the CRM is configured to use.
+    """
+
+    outcomes: Mapping[str, PredictedOutcome]
+    simulated_scheduler: str
+    configured_scheduler: str
+
+
+def estimate_placement(
+    facts: ClusterFacts, view: HaModel, *, lost: frozenset[str] = frozenset(), drained: frozenset[str] = frozenset()
+) -> Estimate:
+    """Predict the outcome of every HA resource if the nodes in *lost* fail and the nodes in *drained* are drained.
+
+    Args:
+        facts: must contain HA, GUESTS and GUEST_CONFIGS, and also ROOM if the scheduler does more than count guests.
+        view: the current HA model, or one with changed rules.
+    """
+    online = view.available_nodes.or_else(frozenset()) - lost - drained
+    in_maintenance = frozenset(node for node, state in view.node_states.items() if state == "maintenance")
+    scheduler = view.files.options.scheduling if view.files else BASIC
+    node_sizes = _node_sizes(facts, online) if scheduler == STATIC else None
+    guests = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
+    load = NodeLoads(
+        online, node_sizes, {sid: guest_size(guest) for sid, guest in guests.items()} if node_sizes else None
+    )
+    if _counts_non_ha_guests(facts, view):
+        for sid, guest in guests.items():
+            if guest.state is GuestState.RUNNING and sid not in view.services:
+                load.place(sid, guest.node)
+    outcomes = simulate_crm(view, placement_constraints(view), load, drained=(drained | in_maintenance) - lost)
+    return Estimate(outcomes, STATIC if node_sizes else BASIC, scheduler)
+
+
+def _node_sizes(facts: ClusterFacts, online: frozenset[str]) -> Mapping[str, Capacity] | None:
+    """Return the size of each of these nodes, or None if one is unknown. The CRM compares all nodes or none by size."""
+    hardware = {node.name: node[ROOM].machinery.or_none for node in facts.responding_nodes if node.has(ROOM)}
+    sizes = {
+        name: Capacity(node_hardware.cpus, node_hardware.memory)
+        for name, node_hardware in hardware.items()
+        if node_hardware and name in online
+    }
+    return sizes if sizes.keys() == online else None
+
+
+def guest_size(guest: Guest) -> Capacity:
+    """Return the maximum CPUs and memory that the guest's configuration allows."""
+    conf = guest.conf
+    if conf is None:
+        return Capacity(1, 512 * MIB)
+    memory = (memory_mib(conf) or 0) * MIB
+    if guest.type == "lxc":
+        return Capacity(_number(conf.get("cpulimit")) or _number(conf.get("cores")), memory)
+    cores = (_number(conf.get("sockets")) or 1) * (_number(conf.get("cores")) or 1)
+    return Capacity(_number(conf.get("vcpus")) or cores, memory)
+
+
+def _number(text: str | None) -> float:
+    try:
+        return float(text or 0)
+    except ValueError:
+        return 0.0
+
+
+def _counts_non_ha_guests(facts: ClusterFacts, view: HaModel) -> bool:
+    manager = view.manager.master_node if view.manager else None
+    return any(
+        pve_release(node) >= CRM_COUNTS_ALL_GUESTS_SINCE for node in facts.responding_nodes if node.name == manager
+    )
+
+
+def check_target_fit(facts: ClusterFacts, guest: Guest, outcome: PredictedOutcome) -> Fit:
+    """Check that the guest can move to and run on the node that HA chooses. HA itself does not check that."""
+    if outcome.kind is OutcomeKind.RECOVERED:
+        return can_recover(facts, guest, outcome.target, starts=outcome.runs)
+    if outcome.kind is OutcomeKind.MOVES and outcome.target != guest.node:
+        return can_migrate(facts, guest, outcome.target, by_ha=True, runs=outcome.runs)
+    return Fit()
+
+
+def outcome_of_failed_move(guest: Guest, outcome: PredictedOutcome, fit: Fit) -> PredictedOutcome:
+    """Return the outcome for a guest whose move or recovery fails. Only a VM keeps running on its old node."""
+    if outcome.kind is OutcomeKind.RECOVERED:
+        return PredictedOutcome(OutcomeKind.STUCK, outcome.source, "", runs=False, reason=fit.all_obstacles)
+    keeps_running = guest.type == "qemu" and outcome.runs
+    reason = fit.all_obstacles + ("" if guest.type == "qemu" else "; HA shuts the container down before each attempt")
+    return replace(outcome, kind=OutcomeKind.STUCK, target=outcome.source, runs=keeps_running, reason=reason)
+
+
+def predicted_moves(facts: ClusterFacts, before: HaModel, after: HaModel) -> tuple[GuestMove, ...]:
+    """Return the guests that HA would move, or fail to move, if its rules changed from *before* to *after*."""
+    guest_moves = []
+    for guest, planned, estimated in _changed_outcomes(facts, before, after):
+        fit = check_target_fit(facts, guest, planned)
+        outcome = outcome_of_failed_move(guest, planned, fit) if fit.obstacles else planned
+        guest_moves.append(
+            GuestMove(
+                guest=guest.vmid,
+                name=guest.name or "",
+                source=outcome.source,
+                target=outcome.target if outcome.kind is OutcomeKind.MOVES else "",
+                copy_age=None,
+                lost=0,
+                starts=outcome.runs,
+                why=outcome.reason or fit.why or _move_note(guest, estimated),
+                rejected=(),
+            )
+        )
+    return tuple(sorted(guest_moves, key=lambda move: move.guest))
+
+
+def move_findings(facts: ClusterFacts, before: HaModel, after: HaModel) -> Iterator[Finding]:
+    """Yield findings for the moves after a change of rules or groups that would fail or could not be checked."""
+    doubts = {}
+    for guest, outcome, _ in _changed_outcomes(facts, before, after):
+        fit = check_target_fit(facts, guest, outcome)
+        if fit.obstacles:
+            message = f"HA would try to move {sid_of(guest)} to {outcome.target}, which fails: {fit.why}"
+            yield RULE_MOVES_GUEST_TO_UNFIT_NODE.finding(
+                sid_of(guest), message, [other.why for other in fit.obstacles[1:]]
+            )
+        else:
+            doubts[guest.vmid] = fit.doubts
+    yield from doubt_findings(doubts)
+
+
+def _changed_outcomes(
+    facts: ClusterFacts, before: HaModel, after: HaModel
+) -> Iterator[tuple[Guest, PredictedOutcome, Estimate]]:
+    """Yield the guests that HA would move, or find no node for, because of the change."""
+    if not before.has_active_master or not before.available_nodes.is_read or (before.manager and before.manager.disarm):
+        return
+    current, changed = estimate_placement(facts, before), estimate_placement(facts, after)
+    guests = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
+    for sid, outcome in changed.outcomes.items():
+        if (
+            sid in guests
+            and outcome != current.outcomes.get(sid)
+            and outcome.kind in (OutcomeKind.MOVES, OutcomeKind.STUCK)
+        ):
+            yield guests[sid], outcome, changed
+
+
+def _move_note(guest: Guest, estimated: Estimate) -> str:
+    if guest.type == "lxc":
+        return "HA shuts the container down and starts it on the target node"
+    return (
+        ""
+        if estimated.simulated_scheduler == estimated.configured_scheduler
+        else f"the target may differ: HA uses the {estimated.configured_scheduler} scheduler"
+    )

@@ -1,0 +1,230 @@
+"""``ha.add-group``, ``ha.set-group`` and ``ha.remove-group``: HA groups, which place guests up to Proxmox VE 8."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field, replace
+from typing import ClassVar
+
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.errors import UsageError
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import Details, GuestMove
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
+from pvefleet.facts.section import Section
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.features.guests.steps import guest_state
+from pvefleet.features.guests.steps.state_deviations import GuestPromise
+from pvefleet.features.ha import estimate, impact, resource_steps, rule_steps
+from pvefleet.features.ha.manage_rules import READS
+from pvefleet.features.ha.resource_steps import HaSettings, ResourceChange, settings_of
+from pvefleet.features.ha.rule_request import RuleRequest, requested_group, requested_members
+from pvefleet.features.ha.rule_settings import RuleSettings, configured_groups, require_group_support, with_group
+from pvefleet.model.ha.state import HaModel, build_ha_model
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The group and resource settings on which the plan depends.
+
+    Attributes:
+        through: the node on which ``ha-manager`` runs.
+        before, after: the group's current and new settings; None if the group does not exist.
+        guests: the resources that join or leave the group.
+        promises: the final state of the guests that HA moves because of the change.
+    """
+
+    through: str
+    before: RuleSettings | None
+    after: RuleSettings | None
+    guests: tuple[ResourceChange, ...]
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class _ManageGroup(Procedure[Premise]):
+    """The base class of procedures that change one HA group and its members."""
+
+    reads: ClassVar[frozenset[Section]] = READS | {ZFS, BANDWIDTH_LIMITS}
+
+    group: str
+
+    @property
+    def typed_comment(self) -> str:
+        """The comment that the operator has asked for."""
+        return ""
+
+    def new_settings(
+        self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
+    ) -> tuple[RuleSettings | None, Collection[str]]:
+        """Return the group's new settings (None to remove it) and its members. Raise if the change is invalid."""
+        raise NotImplementedError
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield findings for resources in state ``error``, groups that lose a member, and moves that would fail."""
+        ha, premise = self._change(facts)
+        for guest in premise.guests:
+            service = ha.services.get(guest.sid)
+            if service and service.state == "error":
+                message = f"cannot change HA resource {guest.sid}: it is in error state"
+                yield HA_GUEST_IN_ERROR.finding(guest.sid, message, guest=guest.sid[3:])
+            old = _group_of(guest.before)
+            if old not in ("", self.group):
+                message = f"{guest.sid} will leave HA group {old}, because a resource can be in only one group"
+                yield RULE_LOSES_GUEST.finding(old, message)
+        yield from estimate.move_findings(facts, *self._models(facts))
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Record the group's current and new settings, and the resources that the change affects."""
+        return replace(self._change(facts)[1], promises=rule_steps.promises_for_moves(facts, self._moves(facts)))
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield a step for the group and one for its members, ordered so that no resource refers to a missing group."""
+        changes_group, members_come_last = premise.before != premise.after, premise.after is not None
+        # A single step that fails leaves nothing half done, so the run releases its lease.
+        is_single = not (changes_group and premise.guests)
+        through, pause = premise.through, rule_steps.pause_before(premise.promises)
+        steps = []
+        if changes_group:
+            stable_for = pause if is_single or not members_come_last else 0.0
+            step = rule_steps.change_rule_step(
+                self.group, premise.before, premise.after, through=through, stable_for=stable_for, atomic=is_single
+            )
+            steps.append(step)
+        if premise.guests:
+            names, id_ = ", ".join(guest.shown for guest in premise.guests), f"members/{self.group}"
+            step = resource_steps.change_resources_step(
+                premise.guests,
+                through=through,
+                id=id_,
+                title=f"update the members of HA group {self.group}: {names}",
+                stable_for=pause if is_single or members_come_last else 0.0,
+                revert=resource_steps.revert_of(premise.guests, through=through, id=id_),
+                atomic=is_single,
+            )
+            steps.insert(len(steps) if members_come_last else 0, step)
+        if steps:
+            yield Lane((*steps, *guest_state.verification_step(premise.promises)))
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Name the guests that HA moves because of the change."""
+        return impact.move_impact(facts, self._moves(facts))
+
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(guests=self._moves(facts))
+
+    def _moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        """Return the guests that HA would move because of the change."""
+        return estimate.predicted_moves(facts, *self._models(facts))
+
+    def _models(self, facts: ClusterFacts) -> tuple[HaModel, HaModel]:
+        """Return the HA model before and after the change."""
+        ha, premise = self._change(facts)
+        members = {guest.sid: _group_of(guest.after) for guest in premise.guests}
+        return ha, with_group(facts, ha, self.group, premise.after, members)
+
+    def _change(self, facts: ClusterFacts) -> tuple[HaModel, Premise]:
+        ha = build_ha_model(facts)
+        require_group_support(ha, self.group)
+        before = configured_groups(ha, self.typed_comment).get(self.group)
+        resources = ha.resources.value
+        members = frozenset(sid for sid, resource in resources.items() if resource.group == self.group)
+        after, wanted = self.new_settings(facts, ha, before, members)
+        changed = sorted(members.symmetric_difference(wanted))
+        guests = tuple(
+            _group_change(sid, settings_of(resources[sid]), self.group if sid in wanted else "") for sid in changed
+        )
+        return ha, Premise(resource_steps.ha_manager_node(facts, ha), before, after, guests)
+
+
+def _group_of(settings: HaSettings | None) -> str:
+    return dict(settings.options).get("group", "") if settings else ""
+
+
+def _group_change(sid: str, before: HaSettings, group: str) -> ResourceChange:
+    options = dict(before.options) | {"group": group}
+    after = replace(before, options=tuple(sorted((name, value) for name, value in options.items() if value)))
+    return ResourceChange(sid, sid, before, after)
+
+
+@dataclass(frozen=True, slots=True)
+class _WriteGroup(_ManageGroup):
+    """The base class of procedures that create or change a group."""
+
+    request: RuleRequest = field(metadata=stored_as("wish"))
+
+    @property
+    def typed_comment(self) -> str:
+        return self.request.comment or ""
+
+
+@dataclass(frozen=True, slots=True)
+class AddGroup(_WriteGroup):
+    """Create an HA group."""
+
+    name: ClassVar[str] = "ha.add-group"
+
+    @property
+    def summary(self) -> str:
+        return f"create HA group {self.group}"
+
+    def new_settings(
+        self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
+    ) -> tuple[RuleSettings | None, Collection[str]]:
+        """Return the new group. If a group of this name exists, it must have the same settings."""
+        after = requested_group(facts, self.request, None)
+        if before not in (None, after):
+            hint = pvefleet_step("use", f"{PROGRAM} ha.set-group {self.group}", condition="to change the group")
+            raise UsageError(f"HA group {self.group} already exists with different settings", hint=hint)
+        return after, requested_members(facts, ha, self.request, members)
+
+
+@dataclass(frozen=True, slots=True)
+class SetGroup(_WriteGroup):
+    """Change an HA group or its members. Settings that are not requested stay unchanged."""
+
+    name: ClassVar[str] = "ha.set-group"
+
+    @property
+    def summary(self) -> str:
+        return f"change HA group {self.group}"
+
+    def new_settings(
+        self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
+    ) -> tuple[RuleSettings | None, Collection[str]]:
+        _require_group_exists(self.group, ha, before)
+        return requested_group(facts, self.request, before), requested_members(facts, ha, self.request, members)
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveGroup(_ManageGroup):
+    """Remove an HA group. Its members remain HA resources and may then run on any node."""
+
+    name: ClassVar[str] = "ha.remove-group"
+
+    @property
+    def summary(self) -> str:
+        return f"remove HA group {self.group}"
+
+    def new_settings(
+        self,
+        facts: ClusterFacts,  # noqa: ARG002
+        ha: HaModel,
+        before: RuleSettings | None,
+        members: Collection[str],  # noqa: ARG002
+    ) -> tuple[RuleSettings | None, Collection[str]]:
+        _require_group_exists(self.group, ha, before)
+        return None, ()
+
+
+def _require_group_exists(group: str, ha: HaModel, before: RuleSettings | None) -> None:
+    if before is None:
+        names = ", ".join(sorted(configured_groups(ha)))
+        hint = f"existing groups: {names}" if names else "the cluster has no HA groups"
+        raise UsageError(f"HA group {group} does not exist", hint=hint)

@@ -1,0 +1,244 @@
+"""``ha.add-rule``, ``ha.set-rule`` and ``ha.remove-rule``: node affinity and resource affinity rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import ClassVar
+
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.errors import UsageError
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.ha import NODE_PRIORITIES_EQUALIZED, RULE_WITHOUT_NODE, RULE_WOULD_CONFLICT
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.reports.runs import Details, GuestMove
+from pvefleet.facts.base import QUORUM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Section
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.features.guests.steps import guest_state
+from pvefleet.features.guests.steps.state_deviations import GuestPromise
+from pvefleet.features.ha import estimate, impact, rule_steps
+from pvefleet.features.ha.resource_steps import ha_manager_node
+from pvefleet.features.ha.rule_compliance import evaluate_rules
+from pvefleet.features.ha.rule_findings import rule_findings
+from pvefleet.features.ha.rule_request import RuleRequest, requested_rule
+from pvefleet.features.ha.rule_settings import RuleSettings, configured_rules, require_rule_support, with_rules
+from pvefleet.model.ha.rule_conflicts import abbreviate_names
+from pvefleet.model.ha.rules import resolve_rules
+from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.membership import membership
+
+_MAX_RULES = 4
+READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM})
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The rule settings on which the plan depends.
+
+    Attributes:
+        through: the node on which ``ha-manager`` runs.
+        before, after: the rule's current and new settings; None if the rule does not exist.
+        unmanaged: the guests in the rule that are not HA resources.
+        promises: the final state of the guests that HA moves because of the change.
+    """
+
+    through: str
+    before: RuleSettings | None
+    after: RuleSettings | None
+    unmanaged: tuple[str, ...] = field(default=(), metadata=stored_as("strange"))
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class _ManageRule(Procedure[Premise]):
+    """The base class of procedures that change one HA rule."""
+
+    reads: ClassVar[frozenset[Section]] = READS | {ZFS, BANDWIDTH_LIMITS}
+
+    rule: str
+
+    @property
+    def typed_comment(self) -> str:
+        """The comment that the operator has asked for."""
+        return ""
+
+    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+        """Return the rule's new settings, or None to remove it. Raise if the change is invalid."""
+        raise NotImplementedError
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield findings for new conflicts, a strict rule without an available node, and moves that would fail."""
+        ha, _, after = self._change(facts)
+        changed = with_rules(facts, ha, {self.rule: after})
+        yield from conflict_findings(ha, changed, self.rule if after else "")
+        yield from (
+            finding
+            for finding in rule_findings(changed, evaluate_rules(changed), membership(facts))
+            if finding.code == RULE_WITHOUT_NODE and finding.subject == self.rule
+        )
+        yield from estimate.move_findings(facts, ha, changed)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Record the rule's current and new settings."""
+        ha, before, after = self._change(facts)
+        unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in ha.resources.value)
+        return Premise(
+            ha_manager_node(facts, ha),
+            before,
+            after,
+            unmanaged,
+            rule_steps.promises_for_moves(facts, self._moves(facts)),
+        )
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield the change and its verification; nothing if the rule already has the requested settings."""
+        if premise.before != premise.after:
+            step = rule_steps.change_rule_step(
+                self.rule,
+                premise.before,
+                premise.after,
+                through=premise.through,
+                unmanaged=premise.unmanaged,
+                stable_for=rule_steps.pause_before(premise.promises),
+                atomic=True,
+            )
+            yield Lane((step, *guest_state.verification_step(premise.promises)))
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Name the guests that HA moves because of the change."""
+        return impact.move_impact(facts, self._moves(facts))
+
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(guests=self._moves(facts))
+
+    def _moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        """Return the guests that HA would move because of the change."""
+        ha, _, after = self._change(facts)
+        return estimate.predicted_moves(facts, ha, with_rules(facts, ha, {self.rule: after}))
+
+    def _change(self, facts: ClusterFacts) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
+        ha = build_ha_model(facts)
+        require_rule_support(ha, self.rule)
+        before = configured_rules(ha, self.typed_comment).get(self.rule)
+        return ha, before, self.new_settings(facts, ha, before)
+
+
+def conflict_findings(current: HaModel, changed: HaModel, rule: str = "") -> Iterator[Finding]:
+    """Yield a finding if the CRM would drop any further rule, or *rule* at all. ``ha-manager`` refuses such changes."""
+    _, before, _ = resolve_rules(current)
+    all_rules, dropped, _ = resolve_rules(changed)
+    conflicting = [
+        constraint
+        for constraint in all_rules
+        if constraint.key in dropped and (constraint.key not in before or constraint.name == rule)
+    ]
+    if conflicting:
+        names = abbreviate_names([constraint.name for constraint in conflicting])
+        evidence = [
+            f"{constraint.name}: {reason}"
+            for constraint in conflicting[:_MAX_RULES]
+            for reason in dropped[constraint.key]
+        ]
+        ranked = [
+            constraint
+            for constraint in conflicting
+            if len({node.priority for node in constraint.nodes}) > 1 and constraint.name != rule
+        ]
+        evidence += [
+            f"give all nodes equal priority: {PROGRAM} ha.set-rule {constraint.name} "
+            f"--prefer {'/'.join(node.node for node in constraint.nodes)}"
+            for constraint in ranked[:_MAX_RULES]
+        ]
+        message = (
+            f"the CRM would ignore HA {'rule' if len(conflicting) == 1 else 'rules'} {names} because of a conflict"
+        )
+        yield RULE_WOULD_CONFLICT.finding(rule or conflicting[0].name, message, evidence)
+
+
+@dataclass(frozen=True, slots=True)
+class _WriteRule(_ManageRule):
+    """The base class of procedures that create or change a rule."""
+
+    request: RuleRequest = field(metadata=stored_as("wish"))
+
+    @property
+    def typed_comment(self) -> str:
+        return self.request.comment or ""
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Also yield a finding if the operator ranked the nodes but they must all get the same priority."""
+        yield from _ManageRule.findings(self, facts)
+        _, _, after = self._change(facts)
+        if len(self.request.prefer) > 1 and after and not any(priority for _, priority in after.nodes):
+            message = (
+                f"all nodes of HA rule {self.rule} get equal priority, because one of its resources is in a resource "
+                "affinity rule"
+            )
+            yield NODE_PRIORITIES_EQUALIZED.finding(self.rule, message)
+
+
+@dataclass(frozen=True, slots=True)
+class AddRule(_WriteRule):
+    """Create an HA rule."""
+
+    name: ClassVar[str] = "ha.add-rule"
+
+    @property
+    def summary(self) -> str:
+        return f"create HA rule {self.rule}"
+
+    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+        """Return the new rule. If a rule of this name exists, it must have the same settings."""
+        after = requested_rule(facts, ha, self.rule, self.request, None)
+        if before not in (None, after):
+            hint = pvefleet_step("use", f"{PROGRAM} ha.set-rule {self.rule}", condition="to change the rule")
+            raise UsageError(f"HA rule {self.rule} already exists with different settings", hint=hint)
+        return after
+
+
+@dataclass(frozen=True, slots=True)
+class SetRule(_WriteRule):
+    """Change an HA rule. Settings that are not requested stay unchanged."""
+
+    name: ClassVar[str] = "ha.set-rule"
+
+    @property
+    def summary(self) -> str:
+        return f"change HA rule {self.rule}"
+
+    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+        return requested_rule(facts, ha, self.rule, self.request, _require_rule_exists(ha, self.rule, before))
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveRule(_ManageRule):
+    """Remove an HA rule. Its guests remain HA resources."""
+
+    name: ClassVar[str] = "ha.remove-rule"
+
+    @property
+    def summary(self) -> str:
+        return f"remove HA rule {self.rule}"
+
+    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
+        _require_rule_exists(ha, self.rule, before)
+        return None
+
+
+def _require_rule_exists(ha: HaModel, rule: str, before: RuleSettings | None) -> RuleSettings:
+    if before is None:
+        names = ", ".join(sorted(configured_rules(ha)))
+        hint = f"existing rules: {names}" if names else "the cluster has no HA rules"
+        raise UsageError(f"HA rule {rule} does not exist", hint=hint)
+    return before

@@ -1,0 +1,218 @@
+"""Analysis of stuck HA resources: those in state ``error``, and those in ``recovery`` without an eligible node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+
+from pvefleet.core.advice import fix_text
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.program import with_program_name
+from pvefleet.facts.base import QUORUM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
+from pvefleet.features.guests.listing import match_guests
+from pvefleet.features.guests.locks.kinds import unlock_advice
+from pvefleet.features.guests.placement.fit import Doubt
+from pvefleet.features.guests.placement.node_fit import can_recover, needs_of
+from pvefleet.features.guests.placement.prerequisites import start_obstacles
+from pvefleet.features.guests.selector import parse
+from pvefleet.features.ha.estimate import estimate_placement
+from pvefleet.features.ha.forecast import OutcomeKind
+from pvefleet.features.ha.resource_steps import HaSettings, settings_of
+from pvefleet.features.ha.rule_request import not_an_ha_resource, sid_of
+from pvefleet.features.ha.rule_settings import configured_groups, configured_rules, with_group, with_rules
+from pvefleet.features.ha.rule_steps import RuleChange
+from pvefleet.model.guests.guest import Guest
+from pvefleet.model.ha.rule_conflicts import Constraint
+from pvefleet.model.ha.rule_kinds import RuleKind
+from pvefleet.model.ha.rules import resolve_rules
+from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.names import node_names
+
+READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM, LOCAL_VOLUMES})
+
+
+class StuckState(StrEnum):
+    """The CRM states in which a resource is stuck."""
+
+    ERROR = "error"
+    RECOVERY = "recovery"
+
+
+@dataclass(frozen=True, slots=True)
+class StuckResource:
+    """An HA resource that may need recovery.
+
+    Attributes:
+        stuck_state: the state in which the resource is stuck; None if HA manages it normally.
+        state: the state in the manager status; empty if the CRM does not know the resource.
+        crm_node: the node on which the CRM expects the guest. It may differ from the node that has its configuration.
+        failed_nodes: the nodes on which the guest failed to start.
+    """
+
+    ha: HaModel
+    guest: Guest
+    settings: HaSettings
+    stuck_state: StuckState | None
+    state: str
+    crm_node: str
+    failed_nodes: tuple[str, ...]
+
+    @property
+    def sid(self) -> str:
+        """The resource ID."""
+        return sid_of(self.guest)
+
+    @property
+    def label(self) -> str:
+        """The label for the operator: the resource ID and the guest's name."""
+        return f"{self.sid} {self.guest.name or ''}".rstrip()
+
+    @property
+    def is_misplaced(self) -> bool:
+        """Whether the guest was moved manually, so that HA still looks for it on its old node."""
+        return self.stuck_state is StuckState.ERROR and self.crm_node != self.guest.node
+
+
+def diagnose_resource(facts: ClusterFacts, selector: str) -> StuckResource:
+    """Return the HA state of the single guest that the selector *selector* matches. Requires :data:`READS`."""
+    ha = build_ha_model(facts)
+    guests = match_guests(facts, parse(selector)).guests
+    if not ha.resources.is_read or ha.manager is None or not guests:
+        raise Refused("the HA status or the guest list could not be read")
+    if len(guests) > 1:
+        numbers = ", ".join(str(match.vmid) for match in guests)
+        raise UsageError(f"{selector} matches several guests: {numbers}", hint="recover one guest at a time")
+    (guest,) = guests
+    resource, service = ha.resources.value.get(sid_of(guest)), ha.services.get(sid_of(guest))
+    if resource is None:
+        raise not_an_ha_resource(guest.vmid)
+    state = service.state if service else ""
+    return StuckResource(
+        ha=ha,
+        guest=guest,
+        settings=settings_of(resource),
+        stuck_state=StuckState(state) if state in set(StuckState) else None,
+        state=state,
+        crm_node=service.node if service else guest.node,
+        failed_nodes=tuple(dict.fromkeys(service.failed_nodes)) if service else (),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class RuleRelaxation:
+    """A relaxation of rules and groups that lets HA recover a guest.
+
+    Attributes:
+        target: the node on which HA would then start the guest.
+        blocker: a clause that explains why the guest could not run there; empty if nothing blocks it.
+        loses_data: whether the guest would start from a replica and lose its unreplicated data.
+    """
+
+    changes: tuple[RuleChange, ...]
+    target: str
+    blocker: str
+    loses_data: bool
+
+
+def smallest_relaxation(facts: ClusterFacts, resource: StuckResource) -> RuleRelaxation | None:
+    """Return the smallest change of rules that lets HA recover the guest, or None if the rules are not the cause.
+
+    A change of a single rule is preferred to a change of all rules together.
+    """
+    current = estimate_placement(facts, resource.ha).outcomes.get(resource.sid)
+    if current is None or current.kind is not OutcomeKind.STUCK:
+        return None
+    options_per_rule = [
+        tuple(_relaxations_of(facts, resource.ha, rule)) for rule in _restricting_rules(resource.ha, resource.sid)
+    ]
+    single = [(change,) for changes in options_per_rule for change in changes]
+    relaxations = []
+    for changes in (*single, *((tuple(first for first, *_ in options_per_rule),) if len(options_per_rule) > 1 else ())):
+        outcome = estimate_placement(facts, _with_changes(facts, resource.ha, changes)).outcomes.get(resource.sid)
+        if outcome and outcome.kind is OutcomeKind.RECOVERED:
+            blocker, loses_data = _blocker_and_data_loss(facts, resource.guest, outcome.target)
+            relaxations.append(RuleRelaxation(changes, outcome.target, blocker, loses_data))
+    return min(relaxations, key=lambda relaxation: (bool(relaxation.blocker), relaxation.loses_data), default=None)
+
+
+def _restricting_rules(ha: HaModel, sid: str) -> Iterator[Constraint]:
+    """Yield the active rules and groups that can exclude the resource from a node."""
+    all_rules, _, bound = resolve_rules(ha)
+    for rule in all_rules:
+        if rule.key in bound and (sid in rule.resources or sid in bound[rule.key]):
+            is_resource_rule = rule.kind is RuleKind.RESOURCE_AFFINITY
+            if (is_resource_rule and rule.positive is False) or (not is_resource_rule and rule.strict):
+                yield rule
+
+
+def _relaxations_of(facts: ClusterFacts, ha: HaModel, rule: Constraint) -> Iterator[RuleChange]:
+    """Yield the possible relaxations of a rule.
+
+    A resource affinity rule is disabled. A node affinity rule or group is made non-strict, after which HA may choose
+    any node, or it gets one more node, which suits a guest whose disks exist only there.
+    """
+    before = (configured_groups if rule.kind is RuleKind.GROUP else configured_rules)(ha)[rule.name]
+    unmanaged = tuple(sid for sid in before.guests if sid not in ha.resources.value)
+    if rule.kind is RuleKind.RESOURCE_AFFINITY:
+        yield RuleChange(rule.name, before, before.with_options({"disable": "1"}), unmanaged)
+        return
+    yield RuleChange(rule.name, before, before.with_options({"strict": "", "restricted": ""}), unmanaged)
+    if rule.positive:
+        lowest = min((priority for _, priority in before.nodes), default=0)
+        names = node_names(facts)
+        for node in sorted(ha.available_nodes.value.difference(rule.target_nodes(ha.nodes))):
+            nodes = tuple(sorted((*before.nodes, (names.in_cluster(node), lowest))))
+            yield RuleChange(rule.name, before, replace(before, nodes=nodes), unmanaged)
+
+
+def _with_changes(facts: ClusterFacts, ha: HaModel, changes: Sequence[RuleChange]) -> HaModel:
+    for change in changes:
+        if change.before.type == RuleKind.GROUP:
+            ha = with_group(facts, ha, change.name, change.after, {})
+        else:
+            ha = with_rules(facts, ha, {change.name: change.after})
+    return ha
+
+
+def _blocker_and_data_loss(facts: ClusterFacts, guest: Guest, target: str) -> tuple[str, bool]:
+    """Return why the guest could not run on *target*, and whether it would start from a replica there.
+
+    HA checks neither: it moves the configuration, and a guest that cannot start ends in state ``error`` there.
+    """
+    requirements = needs_of(facts, guest)
+    if isinstance(requirements, Doubt):
+        return requirements.why, False
+    fit = can_recover(facts, guest, target)
+    return ("", bool(requirements.disks)) if fit.may_try else (fit.why, False)
+
+
+def stuck_reasons(facts: ClusterFacts, resource: StuckResource) -> Iterator[str]:
+    """Yield a clause for each cause of the resource's problem that the cluster's state shows."""
+    if resource.stuck_state is StuckState.RECOVERY:
+        yield f"{resource.crm_node} was fenced"
+        outcome = estimate_placement(facts, resource.ha).outcomes.get(resource.sid)
+        if outcome and outcome.kind is OutcomeKind.STUCK:
+            yield f"no recovery node is available: {outcome.reason}"
+        elif outcome and outcome.kind is OutcomeKind.RECOVERED:
+            yield f"{outcome.target} is eligible as recovery node; the CRM retries every 10 s"
+        return
+    if resource.is_misplaced:
+        yield (
+            f"the guest's configuration is on {resource.guest.node}, but the CRM expects the guest on "
+            f"{resource.crm_node}"
+        )
+    if resource.guest.lock:
+        unlock = unlock_advice(facts, resource.guest).hint
+        yield f"the guest is locked ({resource.guest.lock}) and cannot start; {unlock}"
+    if obstacle := next(start_obstacles(facts, resource.guest), None):
+        yield f"{obstacle.why}. {with_program_name(fix_text(obstacle.fix))}".rstrip(". ")
+    if resource.failed_nodes:
+        yield f"the guest failed to start on {', '.join(resource.failed_nodes)}"

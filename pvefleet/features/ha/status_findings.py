@@ -1,0 +1,293 @@
+"""Findings about the CRM, the LRMs, the watchdogs and the HA resources."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from pvefleet.core.advice import Fix, remark
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.ha import (
+    CRM_COMMANDS_NOT_PROCESSED,
+    FENCING_OVERDUE,
+    HA_DAEMON_DOWN,
+    HA_DISARMED,
+    HA_FAILOVER_IN_PROGRESS,
+    HA_GUEST_IN_ERROR,
+    HA_GUEST_IN_RECOVERY,
+    HA_GUEST_MISSING,
+    HA_GUEST_ON_WRONG_NODE,
+    HA_GUESTS_FROZEN,
+    HA_MIGRATION_TOO_LONG,
+    HA_STATUS_DATED_IN_FUTURE,
+    IDLE_LRM_UNRESPONSIVE,
+    IGNORED_BY_HA,
+    IN_MAINTENANCE,
+    LRM_LOST_LOCK,
+    LRM_STOPPING,
+    LRM_UNRESPONSIVE,
+    LRM_WITHOUT_WATCHDOG,
+    NO_CRM_MASTER,
+    WATCHDOG_WITHOUT_QUORUM,
+)
+from pvefleet.core.formatting import count
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.ha.blocked_recovery import blocking_resources, unblocking_steps
+from pvefleet.features.ha.report import HaNodeRow, HaServiceRow, Maintenance, ManagerState
+from pvefleet.features.ha.report_rows import guest_exists, manager_state, node_rows
+from pvefleet.features.ha.rule_compliance import RuleEvaluation
+from pvefleet.features.ha.stopped_services import CRM, LRM, WATCHDOG_MUX, start_services_fix, stopped_units
+from pvefleet.model.ha.rule_conflicts import Constraint
+from pvefleet.model.ha.state import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
+from pvefleet.model.membership import is_standalone_host
+
+FENCE_SECONDS = 200.0
+"""Fencing takes up to two minutes, or just over three if the failed node was the master. Longer indicates a fault."""
+MIGRATION_SECONDS = 1800.0
+_SETTLED = frozenset({"started", "request_stop", "stopped", "freeze"})
+"""The states in which the CRM's node for a resource should match the location of the guest's configuration file."""
+_LEAVING_MODES = frozenset({"restart", "shutdown"})
+_UNBLOCK_FIRST = (remark(f"The CRM is blocked. Follow the fix of {NO_CRM_MASTER.code}"),)
+
+
+def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterator[Finding]:
+    """Yield findings for a missing master, disarmed HA, a stalled command queue and a timestamp in the future.
+
+    Without quorum the CRM cannot update its status, so an outdated status is not reported then. A standalone node
+    is always quorate.
+    """
+    state = manager_state(view)
+    master = view.manager.master_node if view.manager else None
+    queue = view.files.commands.or_none if view.files else None
+    queued = [f"queued CRM command: {line}" for line in queue.lines] if queue else []
+    has_managed_resources = any(resource.state != "ignored" for resource in view.resources.or_else({}).values())
+    stopped = is_disarmed_by_stopping(view)
+    is_quorate = view.quorate or is_standalone_host(facts)
+    if is_quorate and has_managed_resources and not stopped and state in (ManagerState.SILENT, ManagerState.NONE):
+        age = view.manager_age or 0.0
+        message = "the cluster has no CRM master"
+        if master:
+            message = f"the CRM master on {master} has not updated its status for {age:.0f} s"
+        down = [(lrm.name, lrm.units.crm) for lrm in view.lrms if lrm.units and lrm.units.crm != "active"]
+        evidence = [f"{name}: pve-ha-crm is {state}" for name, state in down]
+        fix = _start_crm_fix(facts, view)
+        if blocking := blocking_resources(view):
+            fix = tuple(unblocking_steps(view, blocking))
+            evidence += [_wrong_node_text(sid, node, view.services[sid].node) for sid, node in blocking.items()]
+        yield NO_CRM_MASTER.finding(subject, message, [*evidence, *queued], fix=fix)
+    elif is_quorate and not stopped and queue and queue.changed_at is not None and queued and view.files:
+        age = view.files.clock - queue.changed_at
+        if age > HA_STATUS_MAX_AGE:
+            yield CRM_COMMANDS_NOT_PROCESSED.finding(
+                subject, f"the CRM has not processed its queue for {age:.0f} s", queued
+            )
+    if view.manager and view.manager.disarm:
+        disarm = view.manager.disarm
+        evidence = ["pve-ha-lrm and pve-ha-crm were stopped cleanly on every node", *queued] if stopped else []
+        message = f"HA is {disarm.state} (resource mode: {disarm.mode})"
+        yield HA_DISARMED.finding(subject, message, evidence, node=view.source_node)
+    if master and view.manager_age is not None and view.manager_age < -DRIFT_SECONDS:
+        message = f"the status timestamp of the CRM master on {master} is {-view.manager_age:.0f} s in the future"
+        yield HA_STATUS_DATED_IN_FUTURE.finding(master, message)
+
+
+def _start_crm_fix(facts: ClusterFacts, view: HaModel) -> Fix:
+    """Return the fix that lets a member become the CRM master, preferably one whose watchdog-mux is running."""
+    down = [node for node in view.lrms if node.member and stopped_units(node, WATCHDOG_MUX, CRM)]
+    down.sort(key=lambda node: len(stopped_units(node, WATCHDOG_MUX)))
+    return next(filter(None, (start_services_fix(facts, view, node) for node in down)), ())
+
+
+def lrm_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
+    """Yield the findings about each node's LRM, watchdog and HA services, and one for each node in maintenance."""
+    rows = {row.name: row for row in node_rows(view)}
+    unread = {name for name, seen in view.files.lrms if seen.problem} if view.files else set()
+    for lrm in view.lrms:
+        row = rows[lrm.name]
+        if lrm.watchdog and lrm.watchdog.armed and lrm.quorate is False:
+            message = f"{lrm.name} is not quorate and its watchdog is armed: the node is about to reset itself"
+            yield WATCHDOG_WITHOUT_QUORUM.finding(lrm.name, message, ["/run/watchdog-mux.active exists"])
+        if row.maintenance not in (None, Maintenance.NO, Maintenance.LEAVING):
+            yield _maintenance_finding(facts, lrm, row)
+        is_quorate_member = view.quorate and lrm.member and lrm.quorate is not False
+        is_standalone = is_standalone_host(facts) and lrm.name == facts.nodes[0].name
+        if view.has_resources and (is_quorate_member or is_standalone) and not is_disarmed_by_stopping(view):
+            fix = start_services_fix(facts, view, lrm)
+            if lrm.name not in unread:
+                yield from _lrm_status_findings(lrm, row, fix if stopped_units(lrm, WATCHDOG_MUX, LRM) else ())
+            yield from _daemon_findings(lrm, fix)
+
+
+def _maintenance_finding(facts: ClusterFacts, lrm: HaNode, row: HaNodeRow) -> Finding:
+    descriptions = {
+        Maintenance.REQUESTED: "has been asked to enter maintenance mode, but its LRM has not done so yet",
+        Maintenance.DRAINING: "is in maintenance mode, but is not drained yet",
+        Maintenance.DRAINED: "is in maintenance mode and runs no HA resources",
+    }
+    evidence = [f"active HA resources: {row.active}"] if row.active else []
+    if lrm.watchdog and lrm.watchdog.armed:
+        evidence.append("the watchdog is armed")
+    description = descriptions[row.maintenance or Maintenance.REQUESTED]
+    if facts.is_config_only:
+        description = "is set to maintenance mode"
+    elif lrm.status and lrm.status.mode == "maintenance" and not lrm.is_fresh:
+        description = "is in maintenance mode, and its LRM is unresponsive"
+    return IN_MAINTENANCE.finding(lrm.name, f"{lrm.name} {description}", evidence)
+
+
+def _lrm_status_findings(lrm: HaNode, row: HaNodeRow, fix: Fix) -> Iterator[Finding]:
+    status, age = lrm.status, lrm.age
+    unit_evidence = [f"pve-ha-lrm is {lrm.units.lrm}"] if lrm.units else []
+    resource_evidence = [f"HA resources on {lrm.name}: {row.services}"] if row.services else []
+    finding_kind = LRM_UNRESPONSIVE if row.services else IDLE_LRM_UNRESPONSIVE
+    units = ["pve-ha-lrm"] if lrm.units else []
+    if status is None or age is None:
+        if unit_evidence or resource_evidence:
+            yield finding_kind.finding(
+                lrm.name, f"the LRM on {lrm.name} has never written a status", unit_evidence, fix=fix, affected=units
+            )
+    elif age > HA_STATUS_MAX_AGE:
+        evidence = [f"last LRM status: {status.state}, mode {status.mode}", *unit_evidence, *resource_evidence]
+        message = f"the LRM on {lrm.name} has not updated its status for {age:.0f} s"
+        # An LRM that was stopped cleanly has released the watchdog, which the CRM may still keep armed.
+        is_running = lrm.units is not None and lrm.units.lrm == "active"
+        if is_running and status.state != "wait_for_agent_lock" and lrm.watchdog and lrm.watchdog.armed:
+            finding_kind = LRM_UNRESPONSIVE
+            message += "; the HA watchdog is armed, so a reset is imminent"
+        yield finding_kind.finding(lrm.name, message, evidence, fix=fix, affected=units)
+    elif age < -DRIFT_SECONDS:
+        message = f"the status timestamp of the LRM on {lrm.name} is {-age:.0f} s in the future"
+        yield HA_STATUS_DATED_IN_FUTURE.finding(lrm.name, message)
+    elif status.mode in _LEAVING_MODES:
+        yield LRM_STOPPING.finding(lrm.name, f"the LRM on {lrm.name} is in {status.mode} mode", resource_evidence)
+    elif status.state == "lost_agent_lock":
+        yield LRM_LOST_LOCK.finding(lrm.name, f"the LRM on {lrm.name} has lost its agent lock")
+    elif status.state == "active" and lrm.watchdog and not lrm.watchdog.armed:
+        message = f"the LRM on {lrm.name} is active, but the watchdog is not armed"
+        evidence = ["lrm_status is active, but /run/watchdog-mux.active does not exist"]
+        yield LRM_WITHOUT_WATCHDOG.finding(lrm.name, message, evidence)
+
+
+def _daemon_findings(lrm: HaNode, fix: Fix) -> Iterator[Finding]:
+    """Yield a finding if watchdog-mux or the CRM is neither running nor starting.
+
+    A stopped LRM is reported through its outdated status instead.
+    """
+    if down := stopped_units(lrm, WATCHDOG_MUX, CRM):
+        evidence = [f"{unit} is {state}" for unit, state in down.items()]
+        message = f"HA services are not running on {lrm.name}"
+        yield HA_DAEMON_DOWN.finding(lrm.name, message, evidence, fix=fix, units=tuple(down), affected=down)
+
+
+def resource_findings(
+    view: HaModel, evaluations: Iterable[RuleEvaluation], services: Sequence[HaServiceRow], subject: str
+) -> Iterator[Finding]:
+    """Yield findings for resources that are in error, have no recovery node, or are missing.
+
+    Resources that are frozen or wait for fencing are reported in one finding per node.
+    """
+    exit_codes = {result.uid: result.exit_code for lrm in view.lrms if lrm.status for result in lrm.status.results}
+    rules = {evaluation.constraint.key: evaluation.constraint for evaluation in evaluations}
+    fix = _UNBLOCK_FIRST if blocking_resources(view) else ()
+    waiting: dict[str, list[str]] = defaultdict(list)
+    frozen: dict[str, list[str]] = defaultdict(list)
+    for row in services:
+        if row.crm_state == "error":
+            evidence = _error_evidence(view, row, exit_codes)
+            message = f"HA resource {row.sid} is in error state on {row.node}"
+            yield HA_GUEST_IN_ERROR.finding(row.sid, message, evidence, guest=row.vmid or row.sid)
+        elif row.crm_state == "recovery":
+            evidence = [
+                f"{placement.kind} {placement.name}: "
+                f"{', '.join(_describe_targets(view, rules[placement.kind, placement.name]))}"
+                for placement in row.placements
+            ]
+            message = f"HA has found no recovery node for {row.sid} since {row.node} was fenced"
+            yield HA_GUEST_IN_RECOVERY.finding(row.sid, message, evidence, guest=row.vmid or row.sid)
+        elif row.crm_state == "fence" and row.node:
+            waiting[row.node].append(row.sid)
+        elif row.crm_state == "freeze" and row.node:
+            frozen[row.node].append(row.sid)
+        if row.moving_seconds is not None and row.target and row.moving_seconds > MIGRATION_SECONDS:
+            message = f"HA has been migrating {row.sid} to {row.target} for {row.moving_seconds / 60:.0f} min"
+            yield HA_MIGRATION_TOO_LONG.finding(
+                row.sid, message, node=row.node or view.source_node, guest=row.vmid or ""
+            )
+        yield from _missing_guest_findings(view, row, fix)
+    yield from _fencing_findings(view, waiting, fix)
+    yield from _frozen_findings(view, frozen)
+    ignored = [row.sid for row in services if row.requested == "ignored"]
+    if ignored and not is_disarmed_by_stopping(view):
+        message = f"HA does not manage {count(len(ignored), 'resource')} with the requested state ignored"
+        yield IGNORED_BY_HA.finding(subject, message, ignored, node=view.source_node, guest=ignored[0])
+
+
+def _error_evidence(view: HaModel, row: HaServiceRow, exit_codes: Mapping[str, int]) -> list[str]:
+    """Return the evidence for a resource in state ``error``.
+
+    *exit_codes* maps the UID of a CRM request to its exit code.
+    """
+    service = view.services[row.sid]
+    evidence = []
+    # For a resource in error, the LRM does nothing and reports success, so exit code 0 explains nothing.
+    if service.uid is not None and exit_codes.get(service.uid):
+        evidence.append(f"last LRM result: exit code {exit_codes[service.uid]}")
+    if service.failed_nodes:
+        evidence.append(f"the start failed on {', '.join(dict.fromkeys(service.failed_nodes))}")
+    owner = view.owner(row.vmid)
+    if owner and owner[0] != row.node:
+        evidence.append(f"the guest's configuration file is on {owner[0]}")
+    return evidence
+
+
+def _describe_targets(view: HaModel, rule: Constraint) -> list[str]:
+    nodes = [node.node for node in rule.nodes]
+    if not nodes:
+        return [f"the resource must be kept {'together with' if rule.positive else 'apart from'} other resources"]
+    if rule.positive is False:
+        nodes = sorted(rule.target_nodes(view.nodes))
+    available = view.available_nodes.or_none
+    return [node if available is None or node in available else f"{node} (not available)" for node in nodes]
+
+
+def _missing_guest_findings(view: HaModel, row: HaServiceRow, wrong_node_fix: Fix) -> Iterator[Finding]:
+    if row.requested is None or row.vmid is None or not view.guests.is_read:
+        return
+    owner = view.owner(row.vmid)
+    if not guest_exists(view, row.sid):
+        message = f"{row.sid} is configured as an HA resource, but the guest does not exist"
+        if owner:
+            actual = "container" if owner[1] == "lxc" else "VM"
+            message = f"{row.sid} is configured as an HA resource, but guest {row.vmid} is a {actual}"
+        yield HA_GUEST_MISSING.finding(row.sid, message, node=view.source_node)
+    elif owner and row.crm_state in _SETTLED and owner[0] != row.node:
+        message = _wrong_node_text(row.sid, owner[0], row.node)
+        yield HA_GUEST_ON_WRONG_NODE.finding(row.sid, message, fix=wrong_node_fix, node=view.source_node)
+
+
+def _wrong_node_text(sid: str, owner: str, crm_node: str | None) -> str:
+    return f"the configuration file of {sid} is on {owner}, but the CRM expects the guest on {crm_node}"
+
+
+def _fencing_findings(view: HaModel, waiting: Mapping[str, list[str]], fix: Fix) -> Iterator[Finding]:
+    ages = {lrm.name: lrm.age for lrm in view.lrms}
+    for node, sids in waiting.items():
+        age = ages.get(node)
+        late = age is not None and age > FENCE_SECONDS
+        age_note = "" if age is None else f" (unresponsive for {age:.0f} s)"
+        progress = "has still not been fenced" if late else "is being fenced"
+        message = f"{node}{age_note} {progress}; its HA resources are waiting for recovery"
+        yield (FENCING_OVERDUE if late else HA_FAILOVER_IN_PROGRESS).finding(node, message, sids, fix=fix)
+
+
+def _frozen_findings(view: HaModel, frozen: Mapping[str, list[str]]) -> Iterator[Finding]:
+    """Yield a finding per node with frozen resources, unless a disarm or a stopping or unresponsive LRM explains it."""
+    if view.manager and view.manager.disarm:
+        return
+    lrms = {lrm.name: lrm for lrm in view.lrms}
+    for node, sids in frozen.items():
+        lrm = lrms.get(node)
+        status = lrm.status if lrm else None
+        if lrm and lrm.member and status and (status.mode in _LEAVING_MODES or not lrm.is_fresh):
+            continue
+        yield HA_GUESTS_FROZEN.finding(node, f"HA resources on {node} are frozen and would not be recovered", sids)

@@ -1,0 +1,74 @@
+"""HA services that are down: what they keep HA from doing, and how to start them.
+
+The CRM and the LRM both need watchdog-mux, and watchdog-mux needs exclusive access to /dev/watchdog.
+"""
+
+from __future__ import annotations
+
+from pvefleet.core.advice import Fix, manual_step, native_step, remark
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.host.services import UNIT_JOURNALS
+from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.ha.state import HaModel, HaNode
+from pvefleet.model.nodes.unit_failures import failure_lines
+
+WATCHDOG_MUX, CRM, LRM = "watchdog-mux", "pve-ha-crm", "pve-ha-lrm"
+_UP = ("active", "activating", "reloading")
+_BUSY = "Device or resource busy"
+
+
+def stopped_units(node: HaNode, *wanted: str) -> dict[str, str]:
+    """Return the state of each of the *wanted* units that is known to be neither running nor starting."""
+    if node.units is None:
+        return {}
+    states = {WATCHDOG_MUX: node.units.watchdog_mux, CRM: node.units.crm, LRM: node.units.lrm}
+    return {unit: states[unit] for unit in wanted if states[unit] not in _UP}
+
+
+def why_no_crm_can_take_over(view: HaModel) -> str:
+    """Return why waiting for a CRM master is futile; empty if there is a master, or if a member may become one."""
+    members = [node for node in view.lrms if node.member]
+    stopped = [stopped_units(node, WATCHDOG_MUX, CRM) for node in members]
+    if view.has_active_master or not stopped or not all(stopped):
+        return ""
+    units = dict.fromkeys(next(iter(units)) for units in stopped)
+    return f"no CRM master is active, and {' or '.join(units)} is down on every node"
+
+
+def why_lrm_cannot_act(view: HaModel, name: str) -> str:
+    """Return why the LRM on the node *name* cannot start or stop a guest, or an empty string."""
+    stopped = next((stopped_units(node, WATCHDOG_MUX, LRM) for node in view.lrms if node.name == name), {})
+    return next((f"{unit} is {state} on {name}" for unit, state in stopped.items()), "")
+
+
+def start_services_fix(facts: ClusterFacts, view: HaModel, node: HaNode) -> Fix:
+    """Return the fix that starts the stopped HA services of *node* in the right order; empty if that cannot help.
+
+    While HA is disarmed, the LRM is left to ``ha.arm``, which has pre-checks.
+    """
+    is_disarmed = view.manager is not None and view.manager.disarm is not None
+    units = " ".join(stopped_units(node, WATCHDOG_MUX, CRM, *(() if is_disarmed else (LRM,))))
+    if not units or not is_pmxcfs_writable(facts, node=node.name).met:
+        return ()
+    name, start = node.name, f"systemctl start {units}"
+    if WATCHDOG_MUX not in units or not _has_logged(facts, name, _BUSY):
+        return (native_step(f"Start the HA services on {name}", start, node=name),)
+    return (
+        remark("Another process has opened the watchdog device"),
+        native_step(
+            f"Find the process on {name}", "ls -l /proc/[0-9]*/fd/* 2>/dev/null | grep /dev/watchdog", node=name
+        ),
+        remark("Do not kill the process: the node would reset"),
+        manual_step("stop and disable its service", condition="Unless its PID is 1"),
+        manual_step(
+            "set RuntimeWatchdogSec=off in /etc/systemd/system.conf or its drop-in", condition="If its PID is 1"
+        ),
+        native_step(f"reload systemd on {name}", "systemctl daemon-reexec", node=name, condition="After that change"),
+        native_step(f"Then start the HA services on {name}", start, node=name),
+    )
+
+
+def _has_logged(facts: ClusterFacts, name: str, error: str) -> bool:
+    journal = with_advice_facts(facts).node(name)[UNIT_JOURNALS].or_else({}).get(WATCHDOG_MUX, ())
+    return any(error in line for line in failure_lines(journal))

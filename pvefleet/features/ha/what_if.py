@@ -1,0 +1,246 @@
+"""``ha.what-if``: predict the outcome for every guest if nodes fail or are drained, or if a rule is added."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.ha import GUESTS_WITHOUT_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY, REMAINING_NODES_LOSE_QUORUM
+from pvefleet.core.formatting import size
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.features.guests.placement.fit import Doubt, doubt_findings
+from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
+from pvefleet.features.guests.provider_findings import explain_lost_quorum, lost_storage_findings
+from pvefleet.features.guests.providers import Outage, keeps_quorum, outage_of
+from pvefleet.features.ha import estimate
+from pvefleet.features.ha.estimate import Estimate, guest_size
+from pvefleet.features.ha.forecast import OutcomeKind, PredictedOutcome
+from pvefleet.features.ha.manage_rules import conflict_findings
+from pvefleet.features.ha.manual_moves import ForecastFailover, ManualMove, blocked_move_findings, manual_moves
+from pvefleet.features.ha.rule_request import RuleRequest, requested_rule, resolve_node_names, sid_of
+from pvefleet.features.ha.rule_settings import configured_rules, require_rule_support, with_rules
+from pvefleet.features.ha.rule_steps import describe_rule
+from pvefleet.features.ha.what_if_report import GuestForecast, NodeForecast, WhatIfReport
+from pvefleet.features.reporting.fields import common_fields, live_state_finding
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.ha.rule_conflicts import abbreviate_names
+from pvefleet.model.ha.state import HaModel, ha_model_for_forecast
+from pvefleet.model.membership import membership
+from pvefleet.model.names import node_names
+from pvefleet.model.nodes.unreachable import unreachable_node_findings
+from pvefleet.model.unread_sources import require_read
+
+_ASSUMPTIONS = "assumes that nothing else fails, every guest starts, and no HA commands are issued"
+_SCHEDULER_NOTES = {
+    ("basic", "basic"): "the basic scheduler counts the guests on each node and ignores memory",
+    ("static", "static"): "the static scheduler compares the configured memory and CPUs of the guests",
+    (
+        "static",
+        "basic",
+    ): "HA uses the static scheduler, but some node sizes are unknown, so this estimate counts guests",
+    ("dynamic", "basic"): "HA uses the dynamic scheduler, which cannot be predicted, so this estimate counts guests",
+}
+"""The description of the estimate, by the CRM's configured scheduler and the scheduler that was simulated."""
+
+
+@dataclass(frozen=True, slots=True)
+class Scenario:
+    """The scenario to simulate: nodes as the operator names them, and the name of a new rule (empty for none)."""
+
+    lost: tuple[str, ...] = ()
+    drained: tuple[str, ...] = ()
+    rule: str = ""
+    rule_request: RuleRequest = field(default_factory=RuleRequest)
+
+
+def simulate_scenario(
+    facts: ClusterFacts, scenario: Scenario, forecast_failover: ForecastFailover | None = None
+) -> WhatIfReport:
+    """Simulate the scenario. Requires the HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM sections.
+
+    Without *forecast_failover*, the guests that HA does not move are listed, but not judged.
+    """
+    members = membership(facts)
+    current = simulated = ha_model_for_forecast(facts)
+    if facts.responding_nodes and (not current.resources.is_read or not current.available_nodes.is_read):
+        require_read(facts, "ha.files", "quorum", "members")
+        raise Refused("the HA resources or the HA node states could not be read")
+    lost, drained = (
+        frozenset(map(node_names(facts).in_inventory, resolve_node_names(facts, names)))
+        for names in (scenario.lost, scenario.drained)
+    )
+    findings = [*unreachable_node_findings(facts, members)]
+    rule = ""
+    if scenario.rule:
+        require_rule_support(current, scenario.rule)
+        if scenario.rule in configured_rules(current):
+            raise UsageError(f"HA rule {scenario.rule} already exists", hint="choose another name for --add-rule")
+        settings = requested_rule(facts, current, scenario.rule, scenario.rule_request, None)
+        rule, simulated = describe_rule(settings), with_rules(facts, current, {scenario.rule: settings})
+        findings += conflict_findings(current, simulated, scenario.rule)
+    estimated = estimate.estimate_placement(facts, simulated, lost=lost, drained=drained)
+    outage = outage_of(facts, nodes=lost)
+    quorate = keeps_quorum(facts, lost, has_qdevice=outage.qdevice is None)
+    running = (guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
+    left = [guest for guest in running if sid_of(guest) not in estimated.outcomes]
+    moves = manual_moves(facts, left, lost, drained, forecast_failover) if forecast_failover else {}
+    fates = tuple(_guest_outcomes(facts, simulated, estimated, moves, lost=lost, drained=drained, quorate=quorate))
+    guests = tuple(_with_lost_storages(facts, [fate for fate, _ in fates], outage))
+    if facts.is_config_only:
+        findings.append(live_state_finding(facts))
+    else:
+        findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
+    findings += host_tuning_findings(facts, {row.vmid: row.target or "" for row in guests if row.target != row.source})
+    # A saved configuration does not show which guests are running on a node.
+    nodes = () if facts.is_config_only else tuple(_node_outcomes(facts, simulated, guests, lost | drained))
+    findings += _findings(facts, guests, nodes, sorted(lost), outage, quorate=quorate)
+    findings += lost_storage_findings(facts, outage, lost)
+    blocked = [guest for guest in left if (move := moves.get(guest.vmid)) and move.obstacles and not move.doubts]
+    findings += blocked_move_findings(blocked, lost)
+    return WhatIfReport(
+        **common_fields(facts, findings),
+        lost=tuple(sorted(lost)),
+        drained=tuple(sorted(drained)),
+        rule=rule,
+        scheduling=estimated.configured_scheduler,
+        estimate=tuple(_estimate_notes(simulated, estimated)),
+        guests=guests,
+        nodes=nodes,
+    )
+
+
+def _guest_outcomes(
+    facts: ClusterFacts,
+    ha: HaModel,
+    estimated: Estimate,
+    moves: Mapping[int, ManualMove],
+    *,
+    lost: frozenset[str],
+    drained: frozenset[str],
+    quorate: bool,
+) -> Iterator[tuple[GuestForecast, tuple[Doubt, ...]]]:
+    for guest in guest_inventory(facts).guests:
+        outcome = estimated.outcomes.get(sid_of(guest))
+        if outcome is None and guest.node not in lost | drained:
+            continue
+        move = moves.get(guest.vmid)
+        fate = outcome or _non_ha_outcome(guest, move, is_lost=guest.node in lost)
+        doubts = move.doubts if move else ()
+        if outcome and not quorate:
+            fate = PredictedOutcome(
+                OutcomeKind.STUCK, guest.node, "", runs=False, reason="HA starts no guests without quorum"
+            )
+        elif outcome and (fit := estimate.check_target_fit(facts, guest, outcome)).obstacles:
+            fate = estimate.outcome_of_failed_move(guest, outcome, fit)
+        elif outcome:
+            doubts = fit.doubts
+        row = GuestForecast(
+            sid=sid_of(guest),
+            vmid=guest.vmid,
+            name=guest.name or "",
+            under_ha=sid_of(guest) in ha.resources.or_else({}),
+            source=fate.source,
+            target=fate.target or None,
+            fate=fate.kind,
+            runs=fate.runs,
+            why=fate.reason,
+            unknown=tuple(doubt.why for doubt in doubts),
+        )
+        yield row, doubts
+
+
+def _with_lost_storages(facts: ClusterFacts, rows: Sequence[GuestForecast], outage: Outage) -> Iterator[GuestForecast]:
+    """Yield *rows*, corrected for the guests that have a disk on a storage whose provider goes down."""
+    recovered = {row.vmid for row in rows if row.fate is OutcomeKind.RECOVERED and row.runs}
+    for row in rows:
+        storages = outage.storages_of(guests_by_vmid(facts)[row.vmid])
+        if not storages or row.fate is OutcomeKind.STUCK:
+            yield row
+            continue
+        providers = (outage.storages[name] for name in storages)
+        is_lost = any(provider.is_certain and provider.vmid not in recovered for provider in providers)
+        reason = "; ".join(map(outage.describe, storages))
+        if row.fate is OutcomeKind.RECOVERED and row.runs and is_lost:
+            yield replace(row, fate=OutcomeKind.STUCK, target=None, runs=False, why=reason)
+        elif row.fate in (OutcomeKind.STAYS, OutcomeKind.LEFT):
+            yield replace(row, why=reason)
+        else:
+            yield replace(row, unknown=(reason, *row.unknown))
+
+
+def _non_ha_outcome(guest: Guest, move: ManualMove | None, *, is_lost: bool) -> PredictedOutcome:
+    target, runs = ("", False) if is_lost else (guest.node, guest.state is GuestState.RUNNING)
+    return PredictedOutcome(OutcomeKind.LEFT, guest.node, target, runs, reason=move.text if move else "")
+
+
+def _node_outcomes(
+    facts: ClusterFacts, ha: HaModel, guests: Sequence[GuestForecast], unavailable: frozenset[str]
+) -> Iterator[NodeForecast]:
+    known = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
+    running = {sid for sid, guest in known.items() if guest.state is GuestState.RUNNING}
+    before = Counter(known[sid].node for sid in running)
+    memory = {node.name: node[ROOM].machinery.or_none for node in facts.responding_nodes if node.has(ROOM)}
+    arrivals: Counter[str] = Counter()
+    departures: Counter[str] = Counter()
+    arriving: Counter[str] = Counter()
+    leaving: Counter[str] = Counter()
+    for fate in guests:
+        guest_memory = guest_size(known[fate.sid]).memory
+        if fate.runs and fate.target and fate.target != fate.source:
+            arrivals[fate.target] += 1
+            arriving[fate.target] += guest_memory
+        if fate.sid in running and fate.target != fate.source:
+            departures[fate.source] += 1
+            leaving[fate.source] += guest_memory
+    for node in sorted(ha.available_nodes.or_else(frozenset()) - unavailable):
+        machinery = memory.get(node)
+        yield NodeForecast(
+            name=node,
+            guests_before=before[node],
+            guests_after=before[node] + arrivals[node] - departures[node],
+            arriving=arriving[node],
+            leaving=leaving[node],
+            free=machinery.free if machinery else None,
+        )
+
+
+def _findings(
+    facts: ClusterFacts,
+    guests: Sequence[GuestForecast],
+    nodes: Sequence[NodeForecast],
+    lost: Sequence[str],
+    outage: Outage,
+    *,
+    quorate: bool,
+) -> Iterator[Finding]:
+    subject = facts.cluster or "cluster"
+    if not quorate:
+        names = ", ".join(lost)
+        message = f"without {names}, the remaining nodes would lose quorum" if lost else "the cluster is not quorate"
+        evidence, fix = explain_lost_quorum(facts, outage, lost)
+        yield REMAINING_NODES_LOSE_QUORUM.finding(subject, message, evidence, fix=fix)
+        return
+    stuck = [guest for guest in guests if guest.fate is OutcomeKind.STUCK]
+    if stuck:
+        names = abbreviate_names([guest.sid for guest in stuck])
+        yield GUESTS_WITHOUT_NODE.finding(subject, f"HA would find no suitable node for {names}")
+    for node in nodes:
+        if not node.fits and node.free is not None:
+            needed = size(node.arriving - node.leaving)
+            message = f"{node.name} would need {needed} more memory for its guests, but has {size(node.free)} free"
+            yield NODE_WOULD_RUN_OUT_OF_MEMORY.finding(node.name, message)
+
+
+def _estimate_notes(ha: HaModel, estimated: Estimate) -> Iterator[str]:
+    yield _ASSUMPTIONS
+    yield _SCHEDULER_NOTES.get(
+        (estimated.configured_scheduler, estimated.simulated_scheduler),
+        f"HA uses the {estimated.configured_scheduler} scheduler; this estimate counts guests",
+    )
+    if ha.manager and ha.manager.disarm:
+        yield "HA is disarmed and moves no guests until it is armed again"

@@ -1,0 +1,410 @@
+"""Decide what happens to each guest in a drain: live migration, restart migration, shutdown, or why it stays.
+
+HA moves its own guests and chooses their targets, so its scheduling is simulated and the capacity that it needs is
+reserved first. The other guests then go to the nodes with the most remaining capacity.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from parsers.ha_resources_cfg import HaResource
+from parsers.storage_cfg import Storage
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.failover import MIGRATION_FACTS_UNREAD
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.storage.types import is_shared
+from pvefleet.engine.reports.runs import GuestMove
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.failover.decide import cluster_storages
+from pvefleet.features.failover.decision import NotMoved
+from pvefleet.features.guests.placement.fit import Doubt, Fit, doubt_findings
+from pvefleet.features.guests.steps.gates import eligible_target_nodes
+from pvefleet.features.ha.estimate import BASIC, STATIC, estimate_placement, guest_size
+from pvefleet.features.ha.forecast import OutcomeKind, PredictedOutcome
+from pvefleet.features.ha.resource_steps import STARTED, STOPPED, HaSettings, settings_of
+from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.features.ha.suspended_rules import SuspendedRule, with_suspended
+from pvefleet.features.maintenance.options import DrainOptions
+from pvefleet.features.maintenance.rule_choice import choose_rules
+from pvefleet.features.migration.destination import Destination, Migration, MigrationMode, destination
+from pvefleet.features.migration.migrate_and_failback import migration_row
+from pvefleet.features.migration.plan import largest_first, open_doubts, place_guest
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.membership import membership, quorate_nodes
+from pvefleet.model.replicas.volumes import first_volume, split_properties
+
+SHUT_DOWN, OFF = "shut down", "off, stays"
+_BY_LOAD = "HA may choose another node, depending on the current load"
+
+
+@dataclass(frozen=True, slots=True)
+class StoppedGuest:
+    """A guest that is shut down during a drain. *ha* holds its previous HA settings, or None for a non-HA guest."""
+
+    vmid: int
+    type: str
+    name: str
+    ha: HaSettings | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Medium:
+    """A CD-ROM image that is ejected from a VM's drive because only the VM's own node has it."""
+
+    vmid: int
+    drive: str
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class GuestVerdicts:
+    """What happens to each guest of a node that is drained.
+
+    Attributes:
+        migrations: the guests that pvefleet migrates.
+        by_ha: the guests that HA moves.
+        stops: the guests that are shut down because of ``--stop-rest``, each with the reason why it cannot leave.
+        media: the images that are ejected first.
+        already_stopped: the VMID and name of each stopped guest that stays.
+        blocked: the guests that can neither leave nor be shut down.
+        by_memory: the guests of *blocked* that could leave if the HA scheduler considered memory.
+        undecided: the guests for which it is unknown whether they can leave. They are never shut down.
+        doubts: the unread sources on which the migration of a guest depends, by guest ID.
+        fits: whether a guest fits each other node, with the capacity that the plan leaves. By guest ID and node.
+        stoppable: the guests of *blocked* that ``--stop-rest`` would shut down.
+        suspended: the HA rules that are suspended first.
+        by_suspending: the guests that can leave only because those rules are suspended.
+    """
+
+    migrations: tuple[Migration, ...]
+    by_ha: tuple[Migration, ...]
+    stops: tuple[tuple[StoppedGuest, str], ...]
+    media: tuple[Medium, ...]
+    already_stopped: tuple[tuple[int, str], ...]
+    blocked: tuple[NotMoved, ...]
+    by_memory: tuple[int, ...] = ()
+    undecided: tuple[NotMoved, ...] = ()
+    doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
+    fits: Mapping[int, Mapping[str, Fit]] = field(default_factory=dict)
+    stoppable: frozenset[int] = frozenset()
+    suspended: tuple[SuspendedRule, ...] = ()
+    by_suspending: frozenset[int] = frozenset()
+
+    @property
+    def stuck(self) -> frozenset[int]:
+        """The guests that are known to be unable to leave, whether they are shut down or not."""
+        return frozenset(guest.vmid for guest in self.blocked) | {guest.vmid for guest, _ in self.stops}
+
+    def unknown_findings(self, node: str) -> Iterator[Finding]:
+        """Yield the unread sources that block the drain of *node*, with or without an accept."""
+        yield from doubt_findings(self.doubts)
+        if self.undecided:
+            numbers = ", ".join(str(guest.vmid) for guest in self.undecided)
+            message = f"it is unknown whether guest {numbers} can be migrated off {node}: {self.undecided[0].why}"
+            yield MIGRATION_FACTS_UNREAD.finding(node, message)
+
+    def rows(self, node: str) -> Iterator[GuestMove]:
+        """Yield the plan's row for each guest, sorted by VMID."""
+        found = [migration_row(migration) for migration in self.migrations]
+        found += [
+            replace(migration_row(migration), how=f"{migration_row(migration).how}, by HA") for migration in self.by_ha
+        ]
+        found += [_staying_row(guest.vmid, guest.name, node, SHUT_DOWN, why) for guest, why in self.stops]
+        found += [_staying_row(vmid, name, node, OFF, "") for vmid, name in self.already_stopped]
+        found += [
+            _staying_row(guest.vmid, guest.name, node, "", guest.why) for guest in (*self.blocked, *self.undecided)
+        ]
+        return iter(sorted(found, key=lambda row: row.guest))
+
+
+def _staying_row(vmid: int, name: str, node: str, how: str, why: str) -> GuestMove:
+    return GuestMove(vmid, name, node, "", None, None, False, why, (), how=how)
+
+
+def guest_verdicts(
+    facts: ClusterFacts, node: str, options: DrainOptions, relocated: Mapping[int, str] | None = None
+) -> GuestVerdicts:
+    """Return what happens to each guest of *node*.
+
+    Args:
+        facts: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
+        relocated: the nodes on which running HA guests will be by then, by guest ID.
+    """
+    return _verdicts(facts, node, options, tuple((relocated or {}).items()))
+
+
+@cached_per_facts  # The findings, the plan and the premise all need the same verdicts.
+def _verdicts(
+    facts: ClusterFacts, node: str, options: DrainOptions, relocations: tuple[tuple[int, str], ...]
+) -> GuestVerdicts:
+    relocated = dict(relocations)
+    ha = build_ha_model(facts)
+    found = _judge_with_rules(facts, node, options, ha, relocated)
+    if found.blocked and ha.files and ha.files.options.scheduling == BASIC:
+        static = with_static_scheduler(with_suspended(ha, found.suspended))
+        by_memory = _judge(facts, node, options, static, relocated)
+        left = {guest.vmid for guest in (*by_memory.blocked, *by_memory.undecided)}
+        found = replace(found, by_memory=tuple(guest.vmid for guest in found.blocked if guest.vmid not in left))
+    return found
+
+
+def _judge_with_rules(
+    facts: ClusterFacts, node: str, options: DrainOptions, ha: HaModel, relocated: Mapping[int, str]
+) -> GuestVerdicts:
+    """Return the verdicts, with the rules suspended that keep guests from leaving, if *options* allow that."""
+    found = _judge(facts, node, options, ha, relocated)
+    if not (options.suspend_rules and found.stuck):
+        return found
+    rules = choose_rules(facts, ha, found.stuck, lambda view: _judge(facts, node, options, view, relocated).stuck)
+    if not rules:
+        return found
+    relaxed = _judge(facts, node, options, with_suspended(ha, rules), relocated)
+    freed = found.stuck - relaxed.stuck - {guest.vmid for guest in relaxed.undecided}
+    return replace(relaxed, suspended=rules, by_suspending=freed)
+
+
+def _judge(
+    facts: ClusterFacts,
+    node: str,
+    options: DrainOptions,
+    ha: HaModel,
+    relocated: Mapping[int, str],
+    stopped: Mapping[int, str] | None = None,
+) -> GuestVerdicts:
+    """Return the verdicts. *stopped* holds the HA guests that are shut down before HA moves the others, and why."""
+    inventory, storages = guest_inventory(facts), cluster_storages(facts)
+    if not inventory.known or storages is None or not ha.resources.is_read or not ha.available_nodes.is_read:
+        raise Refused(
+            f"cannot plan the drain of {node}: the guest list, storage.cfg or the HA status could not be read"
+        )
+    targets = {
+        name: destination(facts, name, MigrationMode.MIGRATE) for name in eligible_target_nodes(facts) if name != node
+    }
+    sorter = _GuestPlanner(node, options, storages, targets, stopped or {}, _unread_choices(facts, node, ha, targets))
+    own = largest_first(guest for guest in inventory.guests if relocated.get(guest.vmid, guest.node) == node)
+    moved = [guest for guest in inventory.guests if guest.vmid in relocated]
+    for guest in moved:
+        sorter.shift_memory(guest, relocated[guest.vmid])
+    services = {
+        sid_of(guest): replace(ha.services[sid_of(guest)], node=relocated[guest.vmid])
+        for guest in moved
+        if sid_of(guest) in ha.services
+    }
+    managed = {guest.vmid: ha.resources.value[sid_of(guest)] for guest in own if sid_of(guest) in ha.resources.value}
+    managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
+    running = [guest for guest in own if guest.state is not GuestState.STOPPED]
+    projected = replace(ha, services={**ha.services, **services})
+    outcomes = forecast_drain(facts, node, projected, {sid_of(guest) for guest in own if guest.vmid in sorter.stopped})
+    # HA does not consider this plan, so reserve its capacity before placing the other guests.
+    for guest in running:
+        if guest.vmid in managed:
+            service = ha.services.get(sid_of(guest))
+            unknown = PredictedOutcome(OutcomeKind.LEFT, node, node, runs=True)
+            given_up = service is not None and service.state == "error"
+            sorter.plan_ha_guest(guest, managed[guest.vmid], None if given_up else outcomes.get(sid_of(guest), unknown))
+    stops = {guest.vmid: why for guest, why in sorter.stops}
+    if stops.keys() != sorter.stopped.keys():
+        return _judge(facts, node, options, ha, relocated, stops)
+    for guest in own if options.include_stopped else running:
+        if guest.vmid not in managed or guest.state is GuestState.STOPPED:
+            sorter.plan_guest(guest)
+    off = (
+        ()
+        if options.include_stopped
+        else tuple((guest.vmid, guest.name or "") for guest in own if guest.state is GuestState.STOPPED)
+    )
+    ghosts = [
+        NotMoved(vmid, "", "", f"the guest is running on {node} without a configuration file")
+        for vmid, at in inventory.running_unowned
+        if at == node
+    ]
+    return GuestVerdicts(
+        migrations=tuple(sorted(sorter.migrations, key=lambda migration: migration.vmid)),
+        by_ha=tuple(sorter.by_ha),
+        stops=tuple(sorter.stops),
+        media=tuple(sorter.media),
+        already_stopped=off,
+        blocked=(*sorter.stuck, *ghosts),
+        undecided=tuple(sorter.undecided),
+        doubts=sorter.doubts,
+        fits=sorter.fits,
+        stoppable=frozenset(sorter.stoppable),
+    )
+
+
+def _unread_choices(facts: ClusterFacts, node: str, ha: HaModel, targets: Mapping[str, Destination]) -> _UnreadChoices:
+    members = membership(facts)
+    names = {members.name_of(nodeid) for nodeid in members.main.members} if members.main else set()
+    unread = sorted(names - {member.name for member in quorate_nodes(facts)} - {node})
+    by_size = ha.files is not None and ha.files.options.scheduling != BASIC
+    unsized = [name for name, target in targets.items() if by_size and not (target.place and target.place.machinery)]
+    return _UnreadChoices(
+        tuple(Doubt(name, "the cluster membership") for name in unread),
+        tuple(Doubt(name, "the memory and CPU data for the HA scheduler") for name in unsized),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _UnreadChoices:
+    """The reasons why a guest for which no target was found might be able to leave after all.
+
+    Attributes:
+        members: cluster members that were not read, and so were not considered as targets.
+        scheduling: sources without which the node that HA chooses cannot be predicted.
+    """
+
+    members: tuple[Doubt, ...]
+    scheduling: tuple[Doubt, ...]
+
+
+@dataclass
+class _GuestPlanner:
+    """Decides on the guests of a node one at a time, and tracks the remaining capacity of the other nodes."""
+
+    node: str
+    options: DrainOptions
+    storages: Mapping[str, Storage]
+    targets: Mapping[str, Destination]
+    stopped: Mapping[int, str]
+    unread: _UnreadChoices
+    migrations: list[Migration] = field(default_factory=list)
+    by_ha: list[Migration] = field(default_factory=list)
+    stops: list[tuple[StoppedGuest, str]] = field(default_factory=list)
+    media: list[Medium] = field(default_factory=list)
+    stuck: list[NotMoved] = field(default_factory=list)
+    undecided: list[NotMoved] = field(default_factory=list)
+    doubts: dict[int, tuple[Doubt, ...]] = field(default_factory=dict)
+    stoppable: set[int] = field(default_factory=set)
+    fits: dict[int, Mapping[str, Fit]] = field(default_factory=dict)
+
+    def shift_memory(self, guest: Guest, node: str) -> None:
+        """Count the memory of a running guest against *node* instead of the node that it is on now."""
+        for name, change in ((guest.node, 1), (node, -1)):
+            if name in self.targets and (place := self.targets[name].place):
+                place.memory += change * guest_size(guest).memory
+
+    def plan_ha_guest(self, guest: Guest, resource: HaResource, outcome: PredictedOutcome | None) -> None:
+        """Decide on an HA guest and reserve its capacity. *outcome* is None if the resource is in the error state."""
+        settings = settings_of(resource)
+        if outcome is None or settings.state != STARTED:
+            in_error = f"the HA resource is in the error state and cannot be migrated: {PROGRAM} explain HAV-E-0003"
+            if outcome is None or self.options.include_stopped:
+                why = in_error if outcome is None else "HA is shutting down the guest; wait until it has stopped"
+                self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
+            return
+        ejected, media = self._without_media(guest)
+        if guest.vmid in self.stopped:
+            self._stay(guest, self.stopped[guest.vmid], (), settings)
+            return
+        # A guest that is already on its way holds the lock of that migration.
+        on_its_way = outcome.source != self.node and outcome.target in self.targets
+        if not on_its_way and outcome.kind is not OutcomeKind.MOVES:
+            self.fits[guest.vmid] = self._fits(ejected)
+            self._stay(guest, outcome.reason or "HA would not migrate the guest", (), settings)
+            return
+        fits = self.fits[guest.vmid] = {outcome.target: Fit()} if on_its_way else self._fits(ejected)
+        fit = fits.get(outcome.target, Fit(doubts=(Doubt(outcome.target, "the cluster membership", essential=True),)))
+        if fit.may_try:
+            self._send_by_ha(ejected, outcome, fits)
+            self.media += media
+        elif not fit.obstacles:
+            self._stay(guest, fit.why, fit.doubts, settings)
+        elif all(other.obstacles for other in fits.values()):
+            self._stay(guest, next(iter(fits.values())).why, (), settings)
+        else:
+            why = f"HA would choose {outcome.target} as the target, which is not possible: {fit.why}"
+            self._stay(guest, why, self.unread.scheduling, settings)
+
+    def _fits(self, guest: Guest) -> dict[str, Fit]:
+        """Check an HA guest against every node. A relocated guest fits the node that it is on now."""
+        return {
+            name: Fit() if name == guest.node else target.fit(guest, by_ha=True)
+            for name, target in sorted(self.targets.items())
+        }
+
+    def _send_by_ha(self, guest: Guest, outcome: PredictedOutcome, fits: Mapping[str, Fit]) -> None:
+        target = self.targets[outcome.target]
+        target.reserve(guest)
+        migration = target.migration(guest)
+        self.by_ha.append(replace(migration, source=self.node, tight=outcome.reason or migration.tight))
+        if doubts := open_doubts(fits.values()):
+            self.doubts[guest.vmid] = doubts
+
+    def plan_guest(self, guest: Guest) -> None:
+        """Choose the target for a guest that HA does not move."""
+        ejected, media = self._without_media(guest)
+        settled = place_guest(ejected, self.targets.values())
+        if not isinstance(settled.result, Migration):
+            self.fits[guest.vmid] = {name: target.fit(ejected) for name, target in sorted(self.targets.items())}
+            self._stay(guest, str(settled.result), settled.doubts or self.unread.members)
+            return
+        self.migrations.append(settled.result)
+        self.media += media
+        if settled.doubts:
+            self.doubts[guest.vmid] = settled.doubts
+
+    def _stay(self, guest: Guest, why: str, doubts: Sequence[Doubt], settings: HaSettings | None = None) -> None:
+        """Note that a guest stays. It is shut down only if that is allowed and it is known to be unable to leave."""
+        can_shut_down = guest.state is GuestState.RUNNING and not guest.lock
+        if doubts:
+            self.undecided.append(NotMoved(guest.vmid, guest.type, guest.name or "", Fit.of(doubts).why))
+        elif self.options.stop_rest and can_shut_down:
+            self.stops.append((StoppedGuest(guest.vmid, guest.type, guest.name or "", settings), why))
+        else:
+            self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
+            if can_shut_down:
+                self.stoppable.add(guest.vmid)
+
+    def _without_media(self, guest: Guest) -> tuple[Guest, Sequence[Medium]]:
+        """Return the guest as it will be after ejecting its local images, if that is allowed, and those images."""
+        if not self.options.eject or guest.conf is None or guest.type != "qemu":
+            return guest, ()
+        is_local = partial(_is_local_medium, storages=self.storages)
+        media = [Medium(guest.vmid, key, first_volume(value)) for key, value in guest.conf.options if is_local(value)]
+        options = tuple((key, "none,media=cdrom" if is_local(value) else value) for key, value in guest.conf.options)
+        return replace(guest, conf=replace(guest.conf, options=options)), media
+
+
+def _is_local_medium(value: str, *, storages: Mapping[str, Storage]) -> bool:
+    name, properties = split_properties(value)
+    if properties.get("media") != "cdrom" or name == "none" or "cloudinit" in name:
+        return False
+    storage = storages.get(name.partition(":")[0])
+    return name == "cdrom" or (storage is not None and not is_shared(storage))
+
+
+def with_static_scheduler(ha: HaModel) -> HaModel:
+    """Return the HA view with ``crs: ha=static``, which is also the best approximation of load-based scheduling."""
+    assert ha.files is not None
+    return replace(ha, files=replace(ha.files, options=replace(ha.files.options, scheduling=STATIC)))
+
+
+def forecast_drain(
+    facts: ClusterFacts, node: str, ha: HaModel, stopped: Collection[str]
+) -> Mapping[str, PredictedOutcome]:
+    """Predict what HA does with its guests once *node* is in maintenance and the guests in *stopped* are off."""
+    resources = {
+        name: replace(resource, state=STOPPED) if name in stopped else resource
+        for name, resource in ha.resources.value.items()
+    }
+    by_load = ha.files is not None and ha.files.options.scheduling not in (BASIC, STATIC)
+    view = replace(with_static_scheduler(ha) if by_load else ha, resources=ha.resources.with_value(resources))
+    found = dict(estimate_placement(facts, view, drained=frozenset({node})).outcomes)
+    rules_of: dict[str, list[str]] = defaultdict(list)
+    for rule in ha.rules.value:
+        for name in () if rule.disabled else rule.resources:
+            rules_of[name].append(rule.id)
+    for name, outcome in found.items():
+        if outcome.kind is OutcomeKind.STUCK and (rules := ", ".join(rules_of[name])):
+            found[name] = replace(outcome, reason=f"{outcome.reason} (rule {rules})")
+        elif outcome.kind is OutcomeKind.MOVES and by_load:
+            found[name] = replace(outcome, reason=_BY_LOAD)
+    return found

@@ -1,0 +1,305 @@
+"""Steps that drain a node and reverse the drain: maintenance mode, migrations and ejected ISO images."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Unpack
+
+from pvefleet.engine import expected_findings
+from pvefleet.engine.commands import Command
+from pvefleet.engine.consequences import maintenance_mode
+from pvefleet.engine.lanes import Lane, Use, steps_of
+from pvefleet.engine.steps import (
+    ActionOptions,
+    ActionStep,
+    DecisionStep,
+    OnResume,
+    Revert,
+    Step,
+    StepWithGoal,
+    VerificationStep,
+)
+from pvefleet.engine.targets import Target
+from pvefleet.engine.transfer_watch import migrations_from
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Reads
+from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
+from pvefleet.features.guests.steps import gates, guest_state
+from pvefleet.features.guests.steps.diagnosis import evacuation_diagnosis
+from pvefleet.features.guests.steps.pending_imports import no_stale_import
+from pvefleet.features.guests.steps.state_deviations import GuestPromise
+from pvefleet.features.ha.crm_commands import crm_accepts_commands
+from pvefleet.features.maintenance import checks, rule_steps
+from pvefleet.features.maintenance.drain_plan import DrainPlan
+from pvefleet.features.maintenance.guest_verdicts import Medium
+from pvefleet.features.migration.destination import Migration
+from pvefleet.features.migration.migrate_and_failback import Migrate
+from pvefleet.features.migration.steps import MoveOptions
+from pvefleet.model import cluster_health
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
+
+HA_READS = frozenset({HA})
+_FITS = frozenset({GUESTS, HA, ROOM, *REPLICA_READS})
+_ORDER_SECONDS = 30.0
+"""The timeout of each ``ha-manager`` call, which waits up to 10 s for its lock."""
+_HA_TIMEOUT = 120.0
+"""HA works in rounds of 10 s, and an idle CRM has to become active first."""
+_GATE_TIMEOUT = 900.0
+
+
+def maintenance_step(premise: DrainPlan, *, ended_by: ActionStep | None = None) -> ActionStep:
+    """Return the step that enables maintenance mode until the later step *ended_by* or until ``node.undrain``."""
+    node, pve_name, through = premise.node, premise.pve_names[premise.node], premise.through
+    return ActionStep(
+        id=f"maintenance/{node}",
+        title=f"enable maintenance mode on {node}, so that HA migrates its guests away",
+        reads=HA_READS,
+        gate=(
+            crm_accepts_commands,
+            partial(cluster_health.is_pmxcfs_writable, node=through),
+            partial(no_stale_import_on_targets, node=node),
+            partial(checks.is_not_leaving_maintenance, node=node),
+        ),
+        gate_timeout=_HA_TIMEOUT,
+        gate_reads=frozenset({GUESTS, REPLICATION, GUEST_CONFIGS}),
+        act=(_order(through, "enable", pve_name),),
+        consequences=maintenance_mode(node, enabled=True),
+        done=(partial(checks.in_maintenance, node=node),),
+        timeout=_HA_TIMEOUT,
+        expects=expected_findings.maintenance(node, until=f"service/{node}"),
+        revert=Revert.in_lane(ended_by) if ended_by else Revert.on_abort(end_maintenance_step(node, pve_name, through)),
+    )
+
+
+def no_stale_import_on_targets(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check every node to which HA could migrate a guest of *node*. In a rolling run, the plan may be hours old."""
+    leaving = [vmid for vmid, (owner, _) in build_ha_model(facts).guests.value.items() if owner == node]
+    targets = (member.name for member in quorate_nodes(facts) if member.name != node)
+    return no_stale_import(facts, places=((target, vmid) for target in targets for vmid in leaving))
+
+
+def end_maintenance_step(
+    node: str,
+    pve_name: str,
+    through: str,
+    *,
+    title: str = "",
+    settled: tuple[Check, ...] = (),
+    timeout: float = _HA_TIMEOUT,
+    **options: Unpack[ActionOptions],
+) -> ActionStep:
+    """Return the step that disables maintenance mode. HA then brings back the guests that it has moved away."""
+    return ActionStep(
+        id=f"service/{node}",
+        title=title or f"disable maintenance mode on {node}, so that HA migrates its guests back",
+        reads=HA_READS,
+        gate=(crm_accepts_commands, partial(cluster_health.is_pmxcfs_writable, node=through)),
+        act=(_order(through, "disable", pve_name),),
+        consequences=maintenance_mode(node, enabled=False),
+        done=(partial(checks.in_service, node=node),),
+        settled=settled,
+        timeout=timeout,
+        expects=expected_findings.maintenance(node),
+        **options,
+    )
+
+
+def wait_for_ha_step(premise: DrainPlan, *, done: Sequence[Check] = (), reads: Reads = frozenset()) -> VerificationStep:
+    """Return the step that waits until HA has moved its own guests, and until the checks *done* pass."""
+    return VerificationStep(
+        id=f"left/{premise.node}",
+        title=f"wait until the HA guests have left {premise.node} and its watchdog is released",
+        reads=HA_READS | {GUEST_TASKS} | reads,
+        done=(partial(checks.ha_guests_have_left, node=premise.node), *done),
+        timeout=premise.within,
+        diagnosis=evacuation_diagnosis(premise.node),
+        transfers=migrations_from(premise.node),
+    )
+
+
+def suspend_steps(premise: DrainPlan, *, restored_in_lane: bool = False) -> tuple[ActionStep, ...]:
+    """Return the steps that suspend the HA rules that block the drain.
+
+    *restored_in_lane* means that :func:`restore_steps` follow in the same lane.
+    """
+    node, pve_name = premise.node, premise.pve_names[premise.node]
+    return tuple(
+        rule_steps.suspend_step(
+            rule, node, pve_name, premise.through, premise.within, restored_in_lane=restored_in_lane
+        )
+        for rule in premise.suspended
+    )
+
+
+def restore_steps(premise: DrainPlan) -> tuple[Step, ...]:
+    """Return the steps that revert :func:`suspend_steps`."""
+    node, pve_name = premise.node, premise.pve_names[premise.node]
+    return tuple(
+        step
+        for rule in premise.suspended
+        for step in rule_steps.restore_steps(rule, node, pve_name, premise.through, premise.within)
+    )
+
+
+def _order(through: str, verb: str, pve_name: str) -> Command:
+    argv = ("ha-manager", "crm-command", "node-maintenance", verb, pve_name)
+    return Command(through, argv, _ORDER_SECONDS)
+
+
+def migration_lane(migration: Migration, pve_names: Mapping[str, str], *, target_returns: bool = False) -> Lane:
+    """Return the lane that migrates a guest. Its undo migrates the guest back.
+
+    With *target_returns*, the lane waits for another lane to disable maintenance mode on its target.
+    """
+    gate: tuple[Check, ...] = (
+        *_move_gate(migration, target_returns=target_returns),
+        partial(checks.is_in_planned_state, migration=migration),
+    )
+    undo = migrate_back_step(migration, pve_names, allow_maintenance=True)
+    procedure = Migrate(migration.target, str(migration.vmid))
+    options = _move_options(migration, gate, revert=Revert.on_undo(undo))
+    return procedure.guest_lane(migration, procedure.move_step(migration, pve_names[migration.target], options))
+
+
+def migrate_back_step(
+    migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False, gate: Sequence[Check] = ()
+) -> ActionStep:
+    """Return the step that migrates a guest back. A replication job to its new node has been reversed by then.
+
+    With *allow_maintenance*, the original node may still be in maintenance mode, because undoing a drain disables that
+    last. *gate* adds checks.
+    """
+    home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
+    gate = (*_move_gate(home, allow_maintenance=allow_maintenance), *gate)
+    options = _move_options(home, gate, id=f"home/{migration.vmid}", on_resume=OnResume.REPORT)
+    return Migrate(home.target, str(home.vmid)).move_step(home, pve_names[home.target], options)
+
+
+def _move_gate(
+    migration: Migration, *, allow_maintenance: bool = False, target_returns: bool = False
+) -> tuple[Check, ...]:
+    """Return the checks that the target accepts guests, and that the guest still fits there."""
+    fits = partial(checks.still_fits, vmid=migration.vmid, node=migration.target, unverified=migration.unverified)
+    if allow_maintenance:
+        return (fits,)
+    return partial(checks.accepts_guests, node=migration.target, is_returning=target_returns), fits
+
+
+def _move_options(
+    migration: Migration,
+    gate: tuple[Check, ...],
+    *,
+    id: str = "",
+    on_resume: OnResume = OnResume.REQUIRE,
+    revert: Revert | None = None,
+) -> MoveOptions:
+    return MoveOptions(
+        id=id,
+        gate=gate,
+        gate_reads=_FITS,
+        gate_timeout=_GATE_TIMEOUT,
+        judge_result=partial(_arrived_or_rolled_back, migration=migration),
+        on_resume=on_resume,
+        revert=revert,
+    )
+
+
+def _arrived_or_rolled_back(facts: ClusterFacts, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:
+    """Check a migration. A failed one that left the guest unlocked and as it was needs no manual intervention."""
+    verdict = first_unmet(checks, facts)
+    if not verdict.final:
+        return verdict
+    unchanged = gates.arrived_on_target(
+        facts, guest=replace(migration, target=migration.source), runs=migration.running
+    )
+    return replace(verdict, undone=unchanged.met)
+
+
+def eject_steps(premise: DrainPlan) -> list[ActionStep]:
+    """Return the steps that eject the local ISO images of all VMs."""
+    return [eject_step(media, premise.node) for media in media_by_guest(premise.media).values()]
+
+
+def migration_steps(premise: DrainPlan) -> list[StepWithGoal]:
+    """Return the steps that migrate the non-HA guests one after another."""
+    lanes = (migration_lane(migration, premise.pve_names) for migration in premise.migrations)
+    return [step for step in steps_of(lanes) if not isinstance(step, DecisionStep)]
+
+
+def media_by_guest(media: Iterable[Medium]) -> Mapping[int, tuple[Medium, ...]]:
+    """Group *media* by the VM whose drives hold them."""
+    found: dict[int, tuple[Medium, ...]] = {}
+    for medium in media:
+        found[medium.vmid] = (*found.get(medium.vmid, ()), medium)
+    return found
+
+
+def eject_step(media: Sequence[Medium], node: str) -> ActionStep:
+    """Return the step that ejects *media* from the drives of one VM."""
+    vmid = media[0].vmid
+    return ActionStep(
+        id=f"eject/{vmid}",
+        title=f"eject the local ISO image {', '.join(medium.name for medium in media)} from VM {vmid}",
+        reads=frozenset({GUEST_CONFIGS}),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=node),),
+        act=tuple(
+            Command(node, ("qm", "set", str(vmid), f"--{medium.drive}", "none,media=cdrom"), _ORDER_SECONDS)
+            for medium in media
+        ),
+        targets=(Target(vmid),),
+        done=(
+            partial(checks.passes_or_guest_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),
+        ),
+        timeout=_HA_TIMEOUT,
+    )
+
+
+def _ejected(facts: ClusterFacts, *, media: Sequence[Medium]) -> Verdict:
+    confs = {guest.vmid: guest.conf for guest in guest_inventory(facts).guests}
+    for medium in media:
+        conf = confs.get(medium.vmid)
+        if conf is None:
+            return unmet(f"the configuration of guest {medium.vmid} could not be read")
+        if (conf.get(medium.drive) or "").startswith(medium.name):
+            return unmet(f"{medium.name} is still in drive {medium.drive} of VM {medium.vmid}")
+    return MET
+
+
+def then_verify(
+    lanes: Iterable[Lane],
+    promises: Sequence[GuestPromise],
+    node: str,
+    *,
+    before: Sequence[Step] = (),
+    give_up: Sequence[Check] = (),
+) -> Iterator[Lane]:
+    """Yield *lanes*, and a last lane that verifies *promises* after all of them have ended.
+
+    Unlike a ``final`` lane it also runs after a failure: a failed migration must not hide an HA guest that is down.
+
+    Args:
+        before: steps that the last lane runs first.
+        give_up: checks that fail permanently if waiting for *promises* cannot help.
+    """
+    uses = []
+    for number, lane in enumerate(lanes):
+        # Each lane holds a use of its own. The last lane needs them all, so it cannot begin earlier.
+        uses.append(Use(f"lane:{number}"))
+        yield replace(lane, uses=(*lane.uses, uses[-1]))
+    verify = guest_state.verification_step(
+        promises, id=f"verify/{node}", reads=frozenset({GUEST_MARKS}), give_up=give_up
+    )
+    if steps := (*before, *verify):
+        yield Lane(steps, tuple(uses))

@@ -1,0 +1,147 @@
+"""``node.shutdown``: drain a node and power it off. After its next boot, ``node.undrain`` returns its guests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import expected_findings
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.engine.reports.runs import Details
+from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.steps import ActionStep, Step
+from pvefleet.engine.transfer_watch import migrations_from
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.section import Section
+from pvefleet.features.guests.steps import guest_state
+from pvefleet.features.guests.steps.provider_gate import with_provider_gate
+from pvefleet.features.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps, unplanned_guests
+from pvefleet.features.maintenance.drain_plan import (
+    PLAN_READS,
+    DrainPlan,
+    drain_impact,
+    plan_drain,
+    plan_rows,
+    stalled_guests,
+)
+from pvefleet.features.maintenance.guest_verdicts import guest_verdicts
+from pvefleet.features.maintenance.options import DrainOptions
+from pvefleet.model import cluster_health
+from pvefleet.model.ceph import health as ceph_health
+from pvefleet.model.verdict import MET, Check, Verdict, first_unmet
+
+_POWER_OFF_TIMEOUT = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Shutdown(Procedure[DrainPlan]):
+    """Drain a node and power it off. The options are those of :class:`.maintenance.reboot_nodes.Reboot`."""
+
+    name: ClassVar[str] = "node.shutdown"
+    traits = Traits(
+        depends_on=("quorum", "version", "guest_processes"),
+        members_only=True,
+        edits_cluster_files=False,
+        step_guard=with_provider_gate,
+    )
+    reads: ClassVar[frozenset[Section]] = PLAN_READS | ceph_steps.READS
+
+    node: str
+    stop_rest: bool = False
+    eject: bool = False
+    here: str = ""
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return f"drain and power off {self.node}"
+
+    @property
+    def drain_options(self) -> DrainOptions:
+        """The operator's drain options."""
+        return DrainOptions(self.stop_rest, self.eject)
+
+    @property
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(switched_off=(self.node,))
+
+    def advice(self, outcome: Outcome[DrainPlan]) -> Iterator[NextStep]:
+        if outcome.done and outcome.observe:
+            for finding in ceph_health.noout_findings(outcome.observe(ceph_steps.RECOVERY_READS)):
+                yield from (remark(finding.message), *finding.advice)
+        if outcome.applied:
+            text = f"{self.node} stays in maintenance mode; after you power it on, run"
+            yield pvefleet_step(text, f"{PROGRAM} node.undrain {self.node}")
+        yield from stop_steps.stopped_guests_advice(outcome.premise, outcome)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from node_outage.findings(
+            facts, (self.node,), self.drain_options, here=self.here, command=(self.name, self.node)
+        )
+
+    def plan_details(self, premise: DrainPlan | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(guests=plan_rows(facts, (self.node,), self.drain_options))
+
+    def premise(self, facts: ClusterFacts) -> DrainPlan:
+        return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
+
+    def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
+        """Yield one lane, which powers the node off once all guests have left."""
+        by = f"{self.name} {self.node}"
+        noout = ceph_steps.node_noout_step(self.node, premise.through, by=by, accepted=self.accepted)
+        emptying: list[Step] = [*node_steps.eject_steps(premise)]
+        for guest in premise.stops:
+            *before, stop = stop_steps.stop_steps(guest, premise)
+            emptying += [*before, stop.wrap_done(partial(_holds_or_off, node=self.node))]
+        emptying += node_steps.suspend_steps(premise)
+        if not premise.without_maintenance:
+            emptying.append(node_steps.maintenance_step(premise))
+        emptying += node_steps.migration_steps(premise)
+        running = [promise for promise in premise.promises if promise.running]
+        verify = guest_state.verification_step(running, id=f"verify/{self.node}")
+        yield Lane((*emptying, noout, self._off(premise), *verify))
+
+    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the downtime of the node's guests."""
+        return drain_impact(
+            (premise,), until="node.undrain", stalled=stalled_guests(facts, (premise,), powers_off=True)
+        )
+
+    def _off(self, premise: DrainPlan) -> ActionStep:
+        return ActionStep(
+            id=f"off/{self.node}",
+            title=f"shut down {self.node}",
+            reads=frozenset({HA, GUESTS, GUEST_MARKS}),
+            gate_reads=ceph_steps.READS | guest_state.READS,
+            gate=(
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_links_connected,
+                partial(node_outage.cluster_can_spare, node=self.node, accepted=self.accepted),
+                partial(checks.ha_guests_have_left, node=self.node),
+                partial(guest_state.guests_as_promised, promises=premise.promises, open_run=True),
+                partial(unplanned_guests.nothing_runs, node=self.node, targets=(premise.pve_names,)),
+                *ceph_steps.node_stop_gates(self.node, accepted=self.accepted),
+            ),
+            gate_timeout=premise.within,
+            gate_transfers=migrations_from(self.node),
+            act=(node_outage.power_off(self.node),),
+            stops_node=self.node,
+            done=(partial(node_outage.is_offline, node=self.node),),
+            timeout=_POWER_OFF_TIMEOUT,
+            expects=expected_findings.outage(self.node),
+        )
+
+
+def _holds_or_off(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str) -> Verdict:
+    """Check that a guest was shut down. A resumed run cannot read that from a node that is already off."""
+    return MET if node_outage.is_offline(facts, node=node).met else first_unmet(checks, facts)

@@ -1,0 +1,101 @@
+"""Checks that a node is empty, although other people start, create and move guests during a run."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from pvefleet.core.advice import Fix, pvefleet_step
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.pve.ha import HA
+from pvefleet.features.guests.steps import gates
+from pvefleet.features.guests.steps.guest_marks import lock_holding_tasks, marked_guest
+from pvefleet.features.migration import destination
+from pvefleet.features.migration.destination import Migration, MigrationMode
+from pvefleet.features.migration.plan import largest_first, place_guest
+from pvefleet.model.guests.inventory import CONSOLE_TASKS, guests_by_vmid
+from pvefleet.model.guests.running import guest_processes
+from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.verdict import MET, Blocker, Verdict, blocked, unmet
+
+READS = frozenset({GUESTS, GUEST_MARKS, HA})
+_BULK_TASKS = ("stopall", "migrateall")
+
+
+def nothing_runs(facts: ClusterFacts, *, node: str, targets: Sequence[Collection[str]] = ()) -> Verdict:
+    """Check that no guest has a process on *node*, and that no task is running there.
+
+    Args:
+        targets: groups of nodes to which the advice may migrate a guest, the best group first. Without a target, the
+            advice is to shut the guest down.
+    """
+    seen, processes = facts.responding_node(node), guest_processes(facts, node)
+    tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
+    if processes is None or tasks is None:
+        return unmet(f"the running guests and tasks on {node} could not be read")
+    if staying := _staying_guests(facts, node):
+        advice = partial(_removal_fix, node=node, vmids=staying, targets=targets)
+        return blocked(_describe(node, staying), Blocker(staying, advice, destination.READS))
+    if processes.running:
+        return unmet(f"guests still running on {node}: {', '.join(map(str, sorted(processes.running)))}")
+    if busy := [task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS]:
+        return unmet(f"a task is still running on {node}: {busy[0]}")
+    return unmet(f"a backup is still running on {node}") if processes.with_process else MET
+
+
+def no_unplanned_guest_stays(facts: ClusterFacts, *, node: str, planned: Collection[int]) -> Verdict:
+    """Check that *node* runs no guest besides the *planned* ones, unless HA or a task is going to remove it."""
+    if guest_processes(facts, node) is None:
+        return unmet(f"the running guests on {node} could not be read")
+    staying = [vmid for vmid in _staying_guests(facts, node) if vmid not in planned]
+    return blocked(_describe(node, staying)) if staying else MET
+
+
+def _describe(node: str, vmids: Sequence[int]) -> str:
+    return f"{node} is running {gates.format_vmids(vmids)}, which no remaining step moves or shuts down"
+
+
+def _staying_guests(facts: ClusterFacts, node: str) -> tuple[int, ...]:
+    """Return the running guests of *node* that are known to have no task, and that HA is not going to move."""
+    seen, processes, ha = facts.responding_node(node), guest_processes(facts, node), build_ha_model(facts)
+    tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
+    if processes is None or tasks is None or any(task.upid.type in _BULK_TASKS for task in tasks):
+        return ()
+    if ha.manager is None or not ha.resources.is_read:
+        return ()
+    is_evacuating = node in ha.manager.maintenance_requested and not ha.manager.disarm
+    in_error = {sid for sid, service in ha.services.items() if service.state == "error"}
+    movable = (resource for resource in ha.resources.value.values() if resource.state != "ignored")
+    by_ha = {resource.vmid for resource in movable if is_evacuating and resource.sid not in in_error}
+    return tuple(vmid for vmid in sorted(processes.running - by_ha) if not _has_task(facts, vmid))
+
+
+def _has_task(facts: ClusterFacts, vmid: int) -> bool:
+    """Return whether a task works on the guest. The target of a migration has a process before it owns the guest."""
+    guests = (marked_guest(facts, node=owner.name, vmid=vmid) for owner in facts.responding_nodes)
+    return any(lock_holding_tasks(facts, guest) for guest in guests if guest)
+
+
+def _removal_fix(facts: ClusterFacts, *, node: str, vmids: Sequence[int], targets: Sequence[Collection[str]]) -> Fix:
+    """Return the commands that take the guests off *node*. One command covers as many guests as it can."""
+    known = guests_by_vmid(facts)
+    if strays := [vmid for vmid in vmids if vmid not in known or known[vmid].node != node]:
+        text = f"{node} does not own {gates.format_vmids(strays)}; find and stop the stray process"
+        return (pvefleet_step(text, f"{PROGRAM} cluster.check"),)
+    shut_down = partial(pvefleet_step, f"shut down {gates.format_vmids(vmids)}", _command("guest.shutdown", vmids))
+    eligible = set(gates.eligible_target_nodes(facts)) - {node}
+    for target in (name for group in targets for name in sorted(eligible.intersection(group))):
+        place = [destination.destination(facts, target, MigrationMode.MIGRATE)]
+        results = (place_guest(guest, place).result for guest in largest_first(known[vmid] for vmid in vmids))
+        if moved := sorted(move.vmid for move in results if isinstance(move, Migration) and not move.unverified):
+            text = f"migrate {gates.format_vmids(moved)} to {target}"
+            migrate = pvefleet_step(text, f"{_command('guest.migrate', moved)} {target}")
+            return shut_down(condition="If a downtime is acceptable"), migrate
+    return (shut_down(),)
+
+
+def _command(task: str, vmids: Sequence[int]) -> str:
+    return f"{PROGRAM} {task} {','.join(map(str, vmids))}"

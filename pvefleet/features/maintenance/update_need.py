@@ -1,0 +1,200 @@
+"""Decide whether a node needs an upgrade or a reboot, and report its package changes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from parsers.apt_get_s import PackageChange, Upgrade
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.reboots import REBOOT_NOT_NEEDED
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.reports.packages import NodePackages
+from pvefleet.engine.reports.runs import SKIPPED, Details
+from pvefleet.engine.steps import DecisionStep, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.host.next_boot import NEXT_BOOT, NextBoot
+from pvefleet.facts.host.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE
+from pvefleet.facts.section import Reads
+from pvefleet.features.maintenance import update_packages
+from pvefleet.model.membership import is_standalone_host
+from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
+
+READS = update_packages.READS | {NEXT_BOOT, LISTS_AGE}
+_KERNEL_PACKAGE = re.compile(r"(?:proxmox|pve)-kernel-([0-9].*-pve)(?:-signed)?")
+_DECISION_TIMEOUT = 120.0
+
+
+def needs_reboot(facts: ClusterFacts, node: str) -> bool | None:
+    """Return whether a reboot would change the kernel of *node*, or None if that is unknown."""
+    boot = facts.node(node)[NEXT_BOOT].or_none
+    return None if boot is None else boot.kernel != boot.running
+
+
+def needs_upgrade(facts: ClusterFacts, node: str) -> bool | None:
+    """Return whether apt would change a package according to the current package lists, or None if that is unknown."""
+    state, upgrade = facts.node(node)[PACKAGES].or_none, facts.node(node)[UPGRADE].or_none
+    if state is None or upgrade is None:
+        return None
+    return bool(state.half_done or upgrade.installs or upgrade.removals)
+
+
+def is_idle(facts: ClusterFacts, node: str, *, update: bool) -> bool:
+    """Return whether *node* is known to have no pending kernel and, with *update*, nothing to upgrade."""
+    return needs_reboot(facts, node) is False and (not update or needs_upgrade(facts, node) is False)
+
+
+def cheaper_remedies(facts: ClusterFacts, nodes: Sequence[str], *, update: bool) -> Iterator[Finding]:
+    """Yield a finding for each node whose reboot would not change its kernel."""
+    for node in nodes:
+        if is_idle(facts, node, update=update):
+            packages = ", and nothing to upgrade according to its current package lists" if update else ""
+            arguments = (*nodes, *(("--update",) if update else ()))
+            yield REBOOT_NOT_NEEDED.finding(node, f"{node} has no pending kernel{packages}", nodes=arguments)
+        elif update and _can_upgrade_in_place(facts, node):
+            yield REBOOT_NOT_NEEDED.finding(
+                node,
+                f"the pending upgrade of {node} does not change its kernel",
+                fix=(
+                    pvefleet_step(
+                        "", "pvefleet node.update {subject}", condition="To upgrade without moving guests or rebooting"
+                    ),
+                ),
+            )
+
+
+def restarts_corosync(facts: ClusterFacts, node: str) -> bool:
+    """Return whether the pending upgrade of *node* includes corosync, whose package restarts it if it runs."""
+    if is_standalone_host(facts):
+        return False
+    upgrade = facts.node(node)[UPGRADE].or_none
+    return upgrade is not None and any(package.name == "corosync" for package in upgrade.installs)
+
+
+def _can_upgrade_in_place(facts: ClusterFacts, node: str) -> bool:
+    """Return whether ``node.update`` would accept the pending upgrade of *node*, and leave no kernel pending."""
+    return (
+        update_packages.upgrade_is_allowed(facts, node=node).met
+        and not restarts_corosync(facts, node)
+        and pending_packages(facts, node).needs_reboot is False
+    )
+
+
+def decision_step(
+    node: str,
+    since: int,
+    steps: Iterable[Step],
+    *,
+    reboots: bool,
+    blocked: bool = False,
+    gate: Sequence[Check] = (),
+    gate_reads: Reads = frozenset(),
+) -> DecisionStep:
+    """Return the step that decides, from the new package lists, whether the *steps* of *node* are skipped.
+
+    Args:
+        since: how many times pvefleet had run ``apt-get update`` on the node before this run.
+        reboots: a pending kernel also counts.
+        blocked: a guest cannot leave the node, so the run must stop if the node cannot be skipped.
+    """
+    known = partial(_need_is_known, node=node, number=since + 1, reboots=reboots)
+    skip = partial(_has_nothing_to_do, node=node, reboots=reboots)
+    return DecisionStep(
+        id=f"needed/{node}",
+        title=f"include {node} only if it needs an upgrade{' or a reboot' if reboots else ''}",
+        reads=frozenset({PACKAGES, UPGRADE, NEXT_BOOT}),
+        gate=(known, *((partial(_needs_no_drain, node=node),) if blocked else ()), *gate),
+        gate_reads=gate_reads,
+        gate_timeout=_DECISION_TIMEOUT,
+        skip_if=skip,
+        skips=tuple(step.id for step in steps),
+    )
+
+
+def _need_is_known(facts: ClusterFacts, *, node: str, number: int, reboots: bool) -> Verdict:
+    if needs_upgrade(facts, node) is None:
+        return unmet(f"the pending upgrades of {node} could not be read")
+    if (update_packages.apt_update_count(facts, node) or 0) < number:
+        return unmet(f"apt-get update has not finished on {node}")
+    return unmet(f"the kernels of {node} could not be read") if reboots and needs_reboot(facts, node) is None else MET
+
+
+def _has_nothing_to_do(facts: ClusterFacts, *, node: str, reboots: bool) -> Verdict:
+    if needs_upgrade(facts, node) is not False:
+        return unmet("package changes are pending")
+    if reboots and needs_reboot(facts, node) is not False:
+        return unmet("a kernel is pending")
+    return Verdict(True, "nothing to upgrade" + (" and no pending kernel" if reboots else ""))
+
+
+def _needs_no_drain(facts: ClusterFacts, *, node: str) -> Verdict:
+    if needs_upgrade(facts, node) or needs_reboot(facts, node):
+        return failed_permanently(
+            f"{node} needs an upgrade or a reboot, but not all of its guests can be migrated. "
+            f"Show the blockers: {PROGRAM} node.reboot {node} --update --plan"
+        )
+    return MET
+
+
+def pending_packages(facts: ClusterFacts, node: str) -> NodePackages:
+    """Return what an upgrade of *node* would change according to its current package lists."""
+    upgrade, boot = facts.node(node)[UPGRADE].or_none, facts.node(node)[NEXT_BOOT].or_none
+    if upgrade is None or boot is None:
+        boot = None
+    else:
+        matches = (_KERNEL_PACKAGE.fullmatch(package.name) for package in upgrade.installs)
+        boot = replace(boot, installed=(*boot.installed, *(match[1] for match in matches if match)))
+    changes = None if upgrade is None else (*upgrade.installs, *upgrade.removals)
+    return _node_packages(facts, node, changes, upgrade, boot)
+
+
+def package_results(outcome: Outcome[Any], since: Mapping[str, int]) -> Details:
+    """Return each node's package changes, pending kernel and kept configuration files."""
+    if outcome.reverted or not outcome.observe:
+        return Details()
+    facts = outcome.observe(frozenset({PACKAGES, PACKAGE_CHANGES, UPGRADE, NEXT_BOOT, LISTS_AGE}))
+    packages = tuple(_upgrade_result(facts, node, since[node]) for node in sorted(since))
+    if not outcome.done:
+        return Details(packages=packages)
+    skipped = [node for node in sorted(since) if outcome.phases.get(f"needed/{node}") == SKIPPED]
+    notes = [f"skipped, because there was nothing to do: {listed(skipped)}"] if skipped else []
+    return Details(packages=packages, notes=(*notes, *update_packages.kept_files(facts, tuple(since))))
+
+
+def _upgrade_result(facts: ClusterFacts, node: str, since: int) -> NodePackages:
+    changes = _changes_made(facts, node, update_packages.upgrade_number(since))
+    return _node_packages(facts, node, changes, facts.node(node)[UPGRADE].or_none, facts.node(node)[NEXT_BOOT].or_none)
+
+
+def _changes_made(facts: ClusterFacts, node: str, number: int) -> tuple[PackageChange, ...] | None:
+    state, record = facts.node(node)[PACKAGES].or_none, facts.node(node)[PACKAGE_CHANGES].or_none
+    if state is None or record is None:
+        return None
+    if record.number == number:
+        return record.changes
+    # An older release upgrades a node without recording the previous versions.
+    return None if state.upgraded >= number else ()
+
+
+def _node_packages(
+    facts: ClusterFacts,
+    node: str,
+    changes: tuple[PackageChange, ...] | None,
+    upgrade: Upgrade | None,
+    boot: NextBoot | None,
+) -> NodePackages:
+    return NodePackages(
+        node=node,
+        changes=None if changes is None else tuple(sorted(changes, key=lambda change: change.name)),
+        pending=None if upgrade is None else len(upgrade.installs) + len(upgrade.removals),
+        held_back=None if upgrade is None else upgrade.held_back,
+        needs_reboot=None if boot is None else boot.kernel != boot.running,
+        kernel=boot.kernel if boot else "",
+        lists_age=facts.node(node)[LISTS_AGE].or_none,
+    )

@@ -1,0 +1,368 @@
+"""Upgrade a node's packages, with or without a reboot: the checks on what apt would do, and the steps.
+
+``apt-get update`` runs twice: on all nodes before the first drain, which decides whether any node may be upgraded, and
+again on each node immediately before its own upgrade.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from functools import partial
+
+from parsers.apt_get_s import PackageChange, Upgrade
+from pvefleet.core.advice import Fix, NextStep, native_step, pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.reboots import (
+    PACKAGES_PARTLY_INSTALLED,
+    UPGRADE_IS_MAJOR,
+    UPGRADE_NOT_SIMULATED,
+    UPGRADE_REMOVES_PACKAGES,
+    UPGRADE_REMOVES_PROXMOX,
+)
+from pvefleet.core.formatting import count
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.versions import version_numbers
+from pvefleet.engine import detached, expected_findings
+from pvefleet.engine.commands import Command
+from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.steps import ActionStep, Diagnosis
+from pvefleet.engine.transfer_watch import migrations_from
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.host.packages import BEFORE_UPGRADE, LIST_VERSIONS, LISTS_READ, PACKAGES, UPGRADED, PackageState
+from pvefleet.facts.host.packages import UPGRADE as UPGRADE_SECTION
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.runs.detached import FOLDER, TASKS
+from pvefleet.facts.section import Reads
+from pvefleet.model import cluster_health
+from pvefleet.model.runs import detached_tasks
+from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
+
+READS = frozenset({PACKAGES, TASKS, UPGRADE_SECTION})
+LISTS, UPGRADE = "package-lists", "upgrade"
+"""The names of the tasks."""
+_LISTS_SECONDS = 600.0
+_UPGRADE_SECONDS = 5400.0
+"""A slow disk takes half an hour to install a kernel, its modules and the boot files."""
+_REPAIR_COMMAND = "dpkg --configure -a"
+_ESSENTIAL = "proxmox-ve"
+_MAX_NAMED = 5
+
+_COMMON = """\
+log=$1 number=$2 file=$3
+export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=none NEEDRESTART_MODE=l
+export UCF_FORCE_CONFFOLD=1
+failed() {
+  # The operator sees the last line, so print the first error of the last attempt, not a follow-up error.
+  awk '/^retrying/ {error = ""}
+    error == "" && /^dpkg: error processing|^E: |^W: Failed to fetch/ {error = $0}
+    END {print error}' "$log"
+  exit 1
+}
+over() { echo "$number" >"$file.new" && sync "$file.new" && mv -T "$file.new" "$file" && sync "$file"; }
+"""
+# DPkg::Lock::Timeout does not cover the lock of the package lists, which the daily update holds while it downloads.
+# Wait up to five minutes for that lock. Retry any other failure once, because a mirror may be briefly unavailable.
+_READ_LISTS = f"""{_COMMON}\
+waits=20 retries=1
+until apt-get -q update --error-on=any; do
+  if tail -n 1 "$log" | grep -q '^E: Unable to lock directory'; then
+    [ $((waits -= 1)) -ge 0 ] || failed
+    echo "waiting for another apt process to release the package lists"
+  else
+    [ $((retries -= 1)) -ge 0 ] || failed
+  fi
+  sleep 15
+  echo "retrying"
+done
+over
+"""
+# A second attempt keeps the versions that the first one has recorded, so that the report covers both.
+_UPGRADE = f"""{_COMMON}{LIST_VERSIONS}\
+if [ "$(head -n 1 "$4" 2>/dev/null)" != "$number" ]; then
+  {{ echo "$number" && versions; }} >"$4.new" && mv -T "$4.new" "$4"
+fi
+apt-get -q -y -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=600 \\
+  -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold dist-upgrade || failed
+apt-get -s dist-upgrade | grep -q '^0 upgraded, 0 newly installed, 0 to remove ' || {{
+  echo "apt-get dist-upgrade finished, but package changes are still pending"
+  exit 1
+}}
+over
+"""
+
+
+def apt_update_count(facts: ClusterFacts, node: str) -> int | None:
+    """Return how many times pvefleet has run ``apt-get update`` on *node*, or None if that was not read."""
+    state = facts.node(node)[PACKAGES].or_none
+    return state.lists_read if state else None
+
+
+def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
+    """Yield what blocks the upgrades according to the current package lists, and the packages that would be removed."""
+    for node in (member for member in facts.responding_nodes if member.name in nodes):
+        state, upgrade = node[PACKAGES].or_none, node[UPGRADE_SECTION].or_none
+        if state and state.half_done:
+            yield PACKAGES_PARTLY_INSTALLED.finding(node.name, _partial_install_message(node.name, state))
+        elif upgrade is None:
+            yield UPGRADE_NOT_SIMULATED.finding(node.name, _unknown(node))
+        elif _removes_proxmox(upgrade):
+            yield UPGRADE_REMOVES_PROXMOX.finding(node.name, f"an upgrade of {node.name} would remove {_ESSENTIAL}")
+        elif major := _major(upgrade):
+            yield UPGRADE_IS_MAJOR.finding(node.name, _other_release(node.name, major))
+        elif upgrade.removals:
+            names = [package.name for package in upgrade.removals]
+            yield UPGRADE_REMOVES_PACKAGES.finding(node.name, f"an upgrade of {node.name} would remove {_named(names)}")
+
+
+def upgrade_is_allowed(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that no package is partially installed, and that Proxmox VE stays installed in its major release."""
+    seen = facts.responding_node(node)
+    state = facts.node(node)[PACKAGES].or_none
+    if seen is None or state is None:
+        return unmet(f"the package status of {node} could not be read")
+    if state.half_done:
+        return failed_permanently(_repair_message(node, state))
+    upgrade = seen[UPGRADE_SECTION].or_none
+    if upgrade is None:
+        return unmet(_unknown(seen))
+    if _removes_proxmox(upgrade):
+        return failed_permanently(f"an upgrade of {node} would remove {_ESSENTIAL}")
+    major = _major(upgrade)
+    return failed_permanently(_other_release(node, major)) if major else MET
+
+
+def _allowed_by_new_lists(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that the new package lists allow an upgrade. The simulation is unreliable while they are downloading."""
+    progress = _progress(facts, node, LISTS)
+    return unmet(progress) if progress else upgrade_is_allowed(facts, node=node)
+
+
+def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
+    """Check that update *number* of the package lists has finished. An unreachable node is updated in its own turn."""
+    if not any(member.name == node for member in facts.responding_nodes):
+        return MET
+    found = apt_update_count(facts, node)
+    if found is not None and found >= number:
+        return MET
+    return unmet(_progress(facts, node, LISTS) or f"apt-get update has not finished on {node}")
+
+
+def is_upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
+    """Check that all packages were upgraded from the lists of update *number*, and none is partially installed."""
+    state = facts.node(node)[PACKAGES].value
+    if state.upgraded >= number and not state.half_done:
+        return MET
+    # Partially installed packages are normal while apt is running.
+    problem = _partial_install_message(node, state) if state.half_done else ""
+    return unmet(_progress(facts, node, UPGRADE) or problem or f"the package upgrade has not finished on {node}")
+
+
+def _progress(facts: ClusterFacts, node: str, name: str) -> str:
+    """Return the last line that the task *name* has printed, or an empty string if the task is not running."""
+    task = detached_tasks.task_on(facts, node=node, task=name)
+    return f"{node}: {task.last_line or 'apt is running'}" if task and task.running else ""
+
+
+def _apt_succeeded(facts: ClusterFacts, *, node: str, task: str, done: Check) -> Verdict:
+    """Check that apt has succeeded. If a power loss destroyed the exit status, the script's marker file proves it."""
+    ended = detached_tasks.not_failed(facts, node=node, task=task)
+    return MET if ended.final and done(facts).met else ended
+
+
+def _upgrade_succeeded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
+    """Check that the upgrade has succeeded. If it left packages partially installed, also report the fix."""
+    ended = _apt_succeeded(facts, node=node, task=UPGRADE, done=partial(is_upgraded, node=node, number=number))
+    state = facts.node(node)[PACKAGES].or_none
+    return (
+        failed_permanently(f"{ended.why}; {_repair_message(node, state)}")
+        if ended.final and state and state.half_done
+        else ended
+    )
+
+
+def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
+    """Yield a line for each node on which locally modified configuration files were kept."""
+    for node in nodes:
+        state = facts.node(node)[PACKAGES].or_none
+        if state is None:
+            yield f"could not check which modified configuration files were kept on {node}; look for *.dpkg-dist files"
+        elif state.kept:
+            yield (
+                f"{node} kept its modified {', '.join(state.kept)}; the package's version was saved with the suffix "
+                ".dpkg-dist"
+            )
+
+
+def apt_log_hint(verb: str, nodes: tuple[str, ...]) -> Iterator[NextStep]:
+    """Yield the command that shows the apt log of a step whose id starts with *verb*; nothing for other steps."""
+    if task := {"lists": LISTS, "upgrade": UPGRADE}.get(verb):
+        yield pvefleet_step("show the full apt log", f"{PROGRAM} -H {','.join(nodes)} cluster.exec -- cat {_log(task)}")
+
+
+def apt_update_step(since: Mapping[str, int]) -> ActionStep:
+    """Return the step that runs ``apt-get update`` on all nodes and checks that all of them may be upgraded."""
+    nodes = tuple(since)
+    return ActionStep(
+        id="lists",
+        title=f"run apt-get update on {', '.join(nodes)} and simulate the upgrade",
+        reads=READS,
+        gate=tuple(partial(detached_tasks.is_not_running, node=node, task=LISTS) for node in nodes),
+        act=tuple(_read_lists(node, number + 1) for node, number in since.items()),
+        parallel=True,
+        done=tuple(partial(_lists_are_new, node=node, number=number + 1) for node, number in since.items()),
+        settled=(
+            *(_lists_update_succeeded(node, number + 1) for node, number in since.items()),
+            *(partial(_allowed_by_new_lists, node=node) for node in nodes),
+        ),
+        watch=tuple(detached.watch_task(node, LISTS) for node in nodes),
+        timeout=_LISTS_SECONDS,
+        atomic=True,
+    )
+
+
+def upgrade_number(since: int) -> int:
+    """Return the value of the ``apt-get update`` counter at the upgrade, if it was *since* before the run."""
+    return since + 2
+
+
+def lists_step(node: str, since: int) -> ActionStep:
+    """Return the step that updates a node's package lists once more, just before its upgrade."""
+    number = upgrade_number(since)
+    return ActionStep(
+        id=f"lists/{node}",
+        title=f"run apt-get update on {node}",
+        reads=frozenset({PACKAGES, TASKS}),
+        gate=(partial(detached_tasks.is_not_running, node=node, task=LISTS),),
+        act=(_read_lists(node, number),),
+        done=(partial(_lists_are_new, node=node, number=number),),
+        settled=(_lists_update_succeeded(node, number),),
+        watch=(detached.watch_task(node, LISTS),),
+        timeout=_LISTS_SECONDS,
+    )
+
+
+def upgrade_step(
+    node: str,
+    since: int,
+    gate_timeout: float,
+    *,
+    gate: Sequence[Check],
+    gate_reads: Reads = frozenset(),
+    reads: Reads = frozenset(),
+    settled: Sequence[Check] = (),
+    steady: Callable[[ClusterFacts], Hashable] | None = None,
+    stable_for: float = 0.0,
+    expects: Sequence[Expected] = (),
+) -> ActionStep:
+    """Return the step that upgrades a node's packages. The keyword arguments add to the step's own fields.
+
+    The step waits up to *gate_timeout* seconds for *gate*, the checks that the node is ready.
+    """
+    number = upgrade_number(since)
+    return ActionStep(
+        id=f"upgrade/{node}",
+        title=f"upgrade the packages on {node}",
+        reads=frozenset({PACKAGES, TASKS}) | reads,
+        gate_reads=gate_reads | {UPGRADE_SECTION, HA, GUESTS, GUEST_MARKS, GUEST_TASKS},
+        gate=(
+            partial(detached_tasks.is_not_running, node=node, task=UPGRADE),
+            partial(upgrade_is_allowed, node=node),
+            *gate,
+        ),
+        gate_timeout=gate_timeout,
+        gate_transfers=migrations_from(node),
+        act=(
+            detached.start(
+                node,
+                UPGRADE,
+                ("/bin/sh", "-c", _UPGRADE, "pvefleet-upgrade", _log(UPGRADE), str(number), UPGRADED, BEFORE_UPGRADE),
+                seconds=_UPGRADE_SECONDS,
+                note="apt-get dist-upgrade (non-interactive; keeps modified configuration files)",
+            ),
+        ),
+        done=(partial(is_upgraded, node=node, number=number),),
+        settled=(
+            partial(_upgrade_succeeded, node=node, number=number),
+            cluster_health.is_complete_or_standalone,
+            partial(cluster_health.is_pmxcfs_writable, node=node),
+            *settled,
+        ),
+        steady=steady,
+        stable_for=stable_for,
+        watch=(detached.watch_task(node, UPGRADE),),
+        timeout=_UPGRADE_SECONDS,
+        expects=(*expected_findings.upgrade(node), *expects),
+        diagnosis=Diagnosis(frozenset({PACKAGES, TASKS}), partial(_partial_install_fix, node=node)),
+    )
+
+
+def _partial_install_fix(facts: ClusterFacts, *, node: str) -> Fix:
+    """Return the repair of an interrupted dpkg. Partially installed packages are normal while apt is running."""
+    state = facts.node(node)[PACKAGES].or_none
+    if state is None or not state.half_done or not detached_tasks.is_not_running(facts, node=node, task=UPGRADE).met:
+        return ()
+    return (native_step(f"Complete the installation on {node}", _REPAIR_COMMAND, node=node),)
+
+
+def _lists_update_succeeded(node: str, number: int) -> Check:
+    return partial(_apt_succeeded, node=node, task=LISTS, done=partial(_lists_are_new, node=node, number=number))
+
+
+def _read_lists(node: str, number: int) -> Command:
+    argv = ("/bin/sh", "-c", _READ_LISTS, "pvefleet-lists", _log(LISTS), str(number), LISTS_READ)
+    return detached.start(node, LISTS, argv, seconds=_LISTS_SECONDS, note="apt-get update --error-on=any")
+
+
+def _log(task: str) -> str:
+    return f"{FOLDER}/{task}/log"
+
+
+def _removes_proxmox(upgrade: Upgrade) -> bool:
+    return any(package.name == _ESSENTIAL for package in upgrade.removals)
+
+
+def _major(upgrade: Upgrade) -> PackageChange | None:
+    """Return a package that would change to another major release of Proxmox VE or Ceph, or None."""
+    relevant = (
+        package
+        for package in upgrade.installs
+        if package.name in (_ESSENTIAL, "pve-manager") or package.name.startswith("ceph")
+    )
+    return next(
+        (
+            package
+            for package in relevant
+            if package.old and package.new and _release(package.old) != _release(package.new)
+        ),
+        None,
+    )
+
+
+def _release(version: str) -> tuple[int, ...]:
+    """Return the major release of a version, which may begin with an epoch."""
+    return version_numbers(version.rpartition(":")[2])[:1]
+
+
+def _other_release(node: str, change: PackageChange) -> str:
+    return f"an upgrade of {node} would change the major release: {change.name} {change.old} to {change.new}"
+
+
+def _partial_install_message(node: str, state: PackageState) -> str:
+    return f"packages are only partially installed on {node}: {_named(state.half_done)}"
+
+
+def _repair_message(node: str, state: PackageState) -> str:
+    return f"{_partial_install_message(node, state)}; complete the installation on {node}: {_REPAIR_COMMAND}"
+
+
+def _unknown(node: NodeFacts) -> str:
+    problem = node[UPGRADE_SECTION].problem if node.has(UPGRADE_SECTION) else None
+    return f"could not simulate the upgrade of {node.name}: {problem.message if problem else 'apt was not run'}"
+
+
+def _named(names: tuple[str, ...] | list[str]) -> str:
+    more = len(names) - _MAX_NAMED
+    return ", ".join(names[:_MAX_NAMED]) + (f" and {count(more, 'other')}" if more > 0 else "")

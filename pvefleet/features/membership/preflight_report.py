@@ -1,0 +1,81 @@
+"""Build the ``cluster.preflight`` report: the members, the joining nodes, and all findings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.preflight import ACCEPTANCE_TEST_FAILS
+from pvefleet.core.report import LinkAddress, SuiteOutcome, SuiteTest
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.quorum.corosync import ConfFile
+from pvefleet.features.membership import join_checks as joining
+from pvefleet.features.membership import preflight, preflight_network
+from pvefleet.features.membership.preflight_records import Candidate, Pairs, PreflightReport, PreflightRow
+from pvefleet.features.reporting.fields import common_fields
+from pvefleet.model.nodes.identity import identity_findings
+from pvefleet.model.nodes.ssh_trust import host_key_findings
+from pvefleet.model.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
+
+
+def preflight_report(
+    facts: ClusterFacts, candidates: Sequence[Candidate], pairs: Pairs, suite: Sequence[SuiteTest] = ()
+) -> PreflightReport:
+    """Build the report. *facts* cover all of the cluster's nodes in hosts.toml, with PREFLIGHT and HA."""
+    record = cluster_conf(facts)
+    chosen = {candidate.name: candidate.links for candidate in candidates}
+    rows = [_row(facts, node, chosen, record) for node in facts.nodes]
+    if record is None and candidates:
+        join_findings = list(preflight.new_cluster_findings(facts, candidates=candidates, pairs=pairs))
+    else:
+        join_findings = list(preflight.preflight_findings(facts, joiners=candidates, pairs=pairs))
+        if all(row.standing is Standing.MEMBER for row in rows if row.name in chosen):
+            # No node is joining, so check the network between the members instead.
+            join_findings += preflight_network.network_findings(facts, pairs, [row.name for row in rows])
+    pending = [row.name for row in rows if row.comes]
+    if len(pending) > (record is None):
+        first = tuple(node for node in facts.nodes if node.name == pending[0])
+        join_findings += joining.sole_member_watchdog_findings(
+            restrict_to_nodelist(facts) if record else replace(facts, nodes=first)
+        )
+    key_findings = (
+        [finding for node in restrict_to_nodelist(facts).responding_nodes for finding in host_key_findings(node)]
+        if record
+        else []
+    )
+    findings = [*identity_findings(facts), *join_findings, *key_findings, *_suite_findings(facts, suite)]
+    return PreflightReport(
+        **common_fields(facts, findings),
+        founder="" if record or not candidates else candidates[0].name,
+        nodes=tuple(row for row in rows if row.comes or row.standing in (Standing.MEMBER, Standing.AWAY)),
+        pairs=pairs.all,
+        suite=tuple(suite),
+    )
+
+
+def _suite_findings(facts: ClusterFacts, suite: Sequence[SuiteTest]) -> Iterator[Finding]:
+    for test in suite:
+        if test.outcome is SuiteOutcome.FAILED:
+            where = test.node or f"cluster {facts.cluster}"
+            message = f"acceptance test {test.name!r} failed on {where}"
+            yield ACCEPTANCE_TEST_FAILS.finding(test.node or f"@{facts.cluster}", message, [test.why])
+
+
+def _row(
+    facts: ClusterFacts, node: NodeFacts, chosen: Mapping[str, tuple[tuple[int, str], ...]], record: ConfFile | None
+) -> PreflightRow:
+    state = node_standing(facts, node.name)
+    listed = {entry.name: entry.addresses for entry in record.conf.nodes} if record else {}
+    owned, machine = node.guests_owned.or_none, node.machine.or_none
+    return PreflightRow(
+        name=node.name,
+        standing=state,
+        comes=node.name in chosen and state not in (Standing.MEMBER, Standing.AWAY),
+        version=node.version.value.version if node.version.or_none else None,
+        clock_offset_seconds=machine.clock_offset if machine else None,
+        addresses=tuple(
+            LinkAddress(link, address) for link, address in listed.get(node.pve_name, chosen.get(node.name, ()))
+        ),
+        guests=None if owned is None or state is Standing.MEMBER else len(owned.guests),
+    )

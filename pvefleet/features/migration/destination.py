@@ -1,0 +1,488 @@
+"""One target node of a migration plan: whether a guest can still go there, and by which replication job."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from functools import partial
+from operator import ne
+
+from parsers.replication_cfg import ReplicationJob
+from parsers.storage_cfg import Storage
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.catalogue import kind_by_code
+from pvefleet.core.findings.failover import UNREPLICATED_DATA
+from pvefleet.core.findings.jobs import REPLICATION_OVERWRITES_DATA
+from pvefleet.core.findings.rescue import salvage_command
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.statements import accept_option
+from pvefleet.core.stored_names import stored_as
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.owed_starts import OWED_STARTS
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
+from pvefleet.features.failover.decide import cluster_storages, why_left_to_ha
+from pvefleet.features.failover.decision import Risk
+from pvefleet.features.failover.from_replica import ReplicaRecovery, plan_replica_recovery
+from pvefleet.features.guests import owed, startup
+from pvefleet.features.guests.needs import Needs
+from pvefleet.features.guests.old_volumes import old_volumes
+from pvefleet.features.guests.placement import transfer_fit
+from pvefleet.features.guests.placement.fit import Doubt, Fit, Need, Obstacle
+from pvefleet.features.guests.placement.migration_volumes import (
+    CopiedVolume,
+    copied_volumes,
+    fully_copied_disks,
+    sent_by_zfs,
+)
+from pvefleet.features.guests.placement.node_fit import can_migrate, can_start, migrating_guest, needs_of
+from pvefleet.features.guests.placement.prerequisites import replica_obstacles
+from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, overwrite_findings, why_unsendable
+from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
+from pvefleet.features.guests.placement.target_node import TargetNode, target_node
+from pvefleet.features.guests.placement.volume_fit import cloud_init_images, misplaced_disks
+from pvefleet.features.guests.replicas.jobs import quorate_view
+from pvefleet.features.guests.replicas.state import replica_of
+from pvefleet.features.guests.steps import guest_lanes
+from pvefleet.features.guests.steps.copy_estimate import estimate_copy
+from pvefleet.features.guests.steps.downtime import CopyEstimate
+from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.features.replication import run_checks
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.nodes.releases import CONNTRACK_SINCE, release_of
+from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
+from pvefleet.model.replicas.target_only import Pool, pool_of, unavailable_for_guest
+from pvefleet.model.replicas.unavailable_pools import UnavailablePool
+from pvefleet.model.runs.storage import write_problem_fix
+
+READS = frozenset({BANDWIDTH_LIMITS, GUESTS, HA, TRANSFER_NETWORKS, ROOM, *REPLICA_READS, *guest_lanes.READS})
+"""The sections needed to decide whether a guest can migrate to a node."""
+PLAN_READS = READS | transfer_fit.READS | {LOCAL_VOLUMES, HELD_GUESTS, OWED_STARTS}
+"""READS with the sections that are too slow for the gate of a step, or that only the advice needs."""
+GIB = 2**30
+
+
+class MigrationMode(StrEnum):
+    """The kind of migration."""
+
+    MIGRATE = "migrate"
+    """Disks that the target does not have yet are copied in full."""
+    SWITCHOVER = "switchover"
+    """Only to the target of a replication job. The replica is updated first."""
+    FAILBACK = "failback"
+    """A switchover to a former owner, to which the job is disabled and which still has the guest's old disks.
+
+    Unless guests are selected explicitly, only rescued guests and those with such a disabled job move. Other guests are
+    also replicated to that node, but never ran there. A guest that was restored from a backup needs no job, and its
+    disks are copied in full.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class Migration:
+    """The migration of one guest.
+
+    Attributes:
+        running: the guest is running, and will also run on the target.
+        job: the replication job to the target; empty if there is none.
+        off: that job is disabled.
+        last_started: the Unix time at which the last run of the job started.
+        within: the timeout for its next run, in seconds.
+        in_the_way: cloud-init images on the target that would block the migration. Every start regenerates them.
+        elsewhere: the guest is replicated, but only to other nodes. Proxmox VE then live-migrates it only with
+            ``--force``.
+        tight: a clause that says which storage on the target is too small if the disks fill up; empty if they fit.
+        ha: the HA service ID if HA is asked to move the guest; otherwise empty.
+        unverified: a source of the target was not read. Such a plan runs only after the operator has accepted that.
+        shutdown_timeout: seconds that a running container gets to shut down.
+        replicating: a replication job of the guest is running.
+        conntrack: both nodes can migrate the firewall's connection states with a running VM.
+        target_storage: the storage mapping for the native command; empty if there is none.
+        old_volumes: the volumes that a restored guest has, or may have, left on the target. They keep their data.
+    """
+
+    vmid: int
+    type: str
+    name: str
+    source: str
+    target: str
+    running: bool
+    job: str
+    off: bool
+    last_started: int = field(compare=False, metadata=stored_as("begun"))
+    within: float = field(compare=False)
+    in_the_way: tuple[str, ...] = ()
+    elsewhere: bool = False
+    tight: str = field(default="", compare=False)
+    ha: str = ""
+    unverified: bool = field(default=False, compare=False)
+    shutdown_timeout: int = startup.DEFAULT_SHUTDOWN_TIMEOUT
+    replicating: bool = field(default=False, compare=False)
+    conntrack: bool = field(default=False, compare=False)
+    target_storage: str = ""
+    estimate: CopyEstimate = field(default=CopyEstimate(), compare=False)
+    old_volumes: tuple[str, ...] = field(default=(), compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    """A node that is to receive guests, with the data needed to check each guest against it.
+
+    Attributes:
+        place: None if the node was not read.
+        view: the replication jobs; None if no quorate node reported them.
+        jobs: the jobs to this node, by guest.
+        free: the bytes that remain on each active storage after the guests that are already planned.
+        accepted: the accepted risks, each as ``CODE:SUBJECT``.
+        replicated: the guests that have a replication job to any node.
+        unreplicated_data: by guest, the finding that the node has unreplicated data that a migration would overwrite.
+        replica_risks: the findings about the replicas from which guests would be recovered, whether accepted or not.
+    """
+
+    facts: ClusterFacts = field(repr=False)
+    to: str
+    mode: MigrationMode
+    storages: Mapping[str, Storage] | None
+    ha: HaModel
+    place: TargetNode | None
+    pools: Mapping[str, Pool | None]
+    view: ReplicationView | None
+    jobs: Mapping[int, ReplicationJob]
+    free: dict[str, int]
+    replicated: frozenset[int]
+    accepted: Collection[str]
+    storage_map: StorageMap = SAME_STORAGES
+    unreplicated_data: dict[int, Finding] = field(default_factory=dict)
+    replica_risks: list[Finding] = field(default_factory=list)
+
+    def fit(self, guest: Guest, *, by_ha: bool = False, live: bool = True) -> Fit:
+        """Check that the guest can migrate to the node, with the capacity that the plan has left there.
+
+        *by_ha*: HA moves the guest. *live*: a running VM moves without a stop.
+        """
+        return Fit.of(_reasons(self, guest, self.jobs.get(guest.vmid), by_ha=by_ha, live=live))
+
+    def reserve(self, guest: Guest) -> None:
+        """Reserve capacity for a guest that has no obstacles, so that less remains for the next guest."""
+        assert self.place is not None
+        wanted = _needs(self, guest)
+        if _missing_disks(self, guest):
+            self.place.reserve(wanted, start=not wanted.template)
+        else:
+            wanted = _needs_on_target(self, guest)
+            self.place.reserve(wanted, start=guest.state is GuestState.RUNNING, source=self.pools.get(guest.node))
+
+    def continues_from_replica(self, guest: Guest) -> ReplicaRecovery | str | None:
+        """Return how a guest whose node has lost its disks runs on here, or why not; None if it has its disks."""
+        if not (self.view and self.place and _missing_disks(self, guest)):
+            return None
+        pools = {name: None if _unavailable(self, guest, name) else pool for name, pool in self.pools.items()}
+        recovery = plan_replica_recovery(self.facts, self.view, (_needs(self, guest), guest.node), self.place, pools)
+        if isinstance(recovery, str):
+            return recovery
+        risks = recovery.guest.risks
+        self.replica_risks.extend(_replica_risk_finding(risk, guest.vmid, self.to) for risk in risks)
+        unaccepted = [risk.why for risk in risks if f"{risk.code}:{guest.vmid}" not in self.accepted]
+        return unaccepted[0] if unaccepted else replace(recovery, guest=replace(recovery.guest, risks=()))
+
+    def migration(self, guest: Guest, *, unverified: bool = False) -> Migration:
+        """Return the migration of a guest that has no obstacles."""
+        assert self.view is not None
+        job = self.jobs.get(guest.vmid)
+        place = JobPlace(job.id if job else f"{guest.vmid}-0", guest.node, self.to)
+        old = old_volumes(self.facts, guest.vmid, self.to)
+        return Migration(
+            vmid=guest.vmid,
+            type=guest.type,
+            name=guest.name or "",
+            source=guest.node,
+            target=self.to,
+            running=guest.state is GuestState.RUNNING,
+            job=job.id if job else "",
+            off=bool(job and job.disabled),
+            last_started=run_checks.last_run_start(self.view, place)[0],
+            within=run_checks.run_timeout(self.view, place),
+            replicating=run_checks.is_replicating(self.view, place),
+            in_the_way=cloud_init_images(self.facts, guest, self.to, self.storage_map),
+            elsewhere=job is None and guest.vmid in self.replicated,
+            tight=_reserve_disk_space(self, guest),
+            unverified=unverified,
+            shutdown_timeout=startup.shutdown_timeout(guest.conf),
+            conntrack=min(release_of(self.facts, guest.node), release_of(self.facts, self.to)) >= CONNTRACK_SINCE,
+            estimate=estimate_copy(
+                self.facts,
+                guest,
+                self.to,
+                presynced=self.mode is not MigrationMode.MIGRATE,
+                storage_map=self.storage_map,
+            ),
+            target_storage=self.storage_map.text,
+            old_volumes=(*old.to_salvage, *old.kept, *old.unknown),
+        )
+
+
+def destination(
+    facts: ClusterFacts,
+    to: str,
+    mode: MigrationMode,
+    *,
+    accepted: Collection[str] = (),
+    storage_map: StorageMap = SAME_STORAGES,
+) -> Destination:
+    """Return the node *to* as a migration target."""
+    view = quorate_view(facts)
+    jobs_by_target, replicated = _jobs(facts)
+    return Destination(
+        facts=facts,
+        to=to,
+        mode=mode,
+        storages=cluster_storages(facts),
+        ha=build_ha_model(facts),
+        place=next((target_node(facts, to) for node in facts.responding_nodes if node.name == to), None),
+        pools={node.name: pool_of(facts, node.name) for node in facts.responding_nodes},
+        view=view,
+        jobs=jobs_by_target.get(to, {}),
+        free=free_space(facts, to),
+        replicated=replicated,
+        accepted=accepted,
+        storage_map=storage_map,
+    )
+
+
+@cached_per_facts
+def _jobs(facts: ClusterFacts) -> tuple[Mapping[str, Mapping[int, ReplicationJob]], frozenset[int]]:
+    """Return the replication jobs by target node and guest ID, and the guests that have a job."""
+    view = quorate_view(facts)
+    if view is None:
+        return {}, frozenset()
+    by_target: dict[str, dict[int, ReplicationJob]] = defaultdict(dict)
+    for job in view.jobs:
+        by_target[effective_target(view, job)][job.guest] = job
+    return by_target, frozenset(job.guest for job in view.jobs)
+
+
+def _reasons(
+    node: Destination, guest: Guest, job: ReplicationJob | None, *, by_ha: bool, live: bool
+) -> Iterator[Obstacle | Doubt]:
+    """Yield the answer of :func:`can_migrate`, and what only a plan knows: locks, capacity and the state of pools."""
+    target, wanted = node.place, needs_of(node.facts, guest)
+    migratable = partial(can_migrate, node.facts, guest, node.to, live=live, by_ha=by_ha, storage_map=node.storage_map)
+    if target is None:
+        yield Doubt(node.to, "the node status", essential=True)
+    elif isinstance(wanted, Doubt):
+        yield wanted
+    elif node.view is None or node.storages is None:
+        yield Doubt(node.to, "replication.cfg" if node.view is None else "storage.cfg", essential=True)
+    elif _unavailable(node, guest, node.to) and (unavailable := unavailable_for_guest(node.facts, node.to, guest.vmid)):
+        storages = _storages_in_unavailable_pools(node, guest)
+        yield from migratable().without(Need.STORAGE).reasons
+        yield Obstacle(unavailable.explanation, Need.STORAGE, storages)
+    elif _has_only_original_disks(node, guest) and (misplaced := misplaced_disks(node.facts, guest)):
+        yield misplaced
+    elif missing := _missing_disks(node, guest):
+        if unavailable := _unavailable(node, guest, guest.node):
+            yield Doubt(guest.node, "the ZFS volumes", pool=unavailable)
+        yield from map(Obstacle, _recovery_obstacles(node, guest, target, missing))
+        yield from can_start(wanted, target).reasons
+    elif guest.state is GuestState.UNKNOWN:
+        yield Doubt(guest.node, "the state of the guests", essential=True)
+    else:
+        running = guest.state is GuestState.RUNNING
+        if not node.ha.resources.is_read:
+            yield Doubt(guest.node, "the HA resources", essential=True)
+        elif not by_ha and why_left_to_ha(guest, node.ha)[0]:
+            command = f"{PROGRAM} ha.migrate {guest.vmid} {target.name}"
+            yield Obstacle(f"the guest is an HA resource and must be migrated by HA: {command}")
+        if wanted.lock:
+            yield Obstacle(f"the guest is locked ({wanted.lock})", Need.LOCK)
+        yield from migratable().reasons
+        yield from _storage_change_obstacles(node, guest, by_ha=by_ha)
+        source = node.pools.get(guest.node)
+        if target.pool is not None and source is not None:
+            sent = sent_by_zfs(migrating_guest(node.facts, guest, target.name, live=live and running), node.storages)
+            if why := why_unsendable(sent, (guest.node, source), (target.name, target.pool)):
+                yield Obstacle(why)
+        elif wanted.disks or job:
+            # A migration runs the replication job, which could overwrite unreplicated data on the target.
+            yield Doubt(
+                target.name if target.pool is None else guest.node, "the ZFS volumes", essential=job is not None
+            )
+        if target.storage_problem:
+            yield Obstacle(target.storage_problem, fix=write_problem_fix(node.facts, target.name))
+        elif crowded := target.capacity_problem(_needs_on_target(node, guest), start=running, source=source):
+            need = Need.MEMORY if running and target.machinery and wanted.memory > target.memory else Need.POOL_SPACE
+            yield Obstacle(f"not enough capacity on {target.name}: {crowded}", need)
+        yield from map(Obstacle, _unsalvaged_old_volumes(node, guest))
+        if job is None and (wanted.disks or wanted.node_bound) and _needs_job(node, guest):
+            yield Obstacle(f"the guest has no replication job to {target.name}")
+        if job and job.remove_job:
+            yield Obstacle(f"replication job {job.id} is being removed")
+        if job and target.pool is not None and source is not None:
+            yield from map(Obstacle, _overwritten(node, guest, job))
+            yield from replica_obstacles(node.facts, JobPlace(job.id, guest.node, node.to))
+
+
+def _needs_job(node: Destination, guest: Guest) -> bool:
+    """Check that the guest's local disks may only move by replication. A restored guest fails back without a job."""
+    if node.mode is MigrationMode.FAILBACK:
+        return not owed.was_restored_from(node.facts, guest.vmid, node.to)
+    return node.mode is not MigrationMode.MIGRATE
+
+
+def _has_only_original_disks(node: Destination, guest: Guest) -> bool:
+    """Check that no recovery from a replica applies. A switchover also finds a replica whose job was deleted."""
+    return node.mode is MigrationMode.MIGRATE and guest.vmid not in node.replicated
+
+
+def _remapped(node: Destination, guest: Guest) -> list[CopiedVolume]:
+    """Return the guest's volumes that move to another storage."""
+    if not node.storage_map.pairs:
+        return []
+    migrating = replace(migrating_guest(node.facts, guest, node.to, live=False), storage_map=node.storage_map)
+    return [volume for volume in copied_volumes(migrating, node.storages or {}) if ne(*volume.storages)]
+
+
+def _storage_change_obstacles(node: Destination, guest: Guest, *, by_ha: bool) -> Iterator[Obstacle]:
+    """Yield the cases in which Proxmox VE would ignore the target storage, or break a replication job."""
+    volumes = _remapped(node, guest)
+    if volumes and by_ha:
+        yield Obstacle(
+            f"HA ignores the target storage; first remove the guest from HA: {PROGRAM} ha.remove {guest.vmid}"
+        )
+    if guest.vmid in node.replicated and node.view and any(volume.dataset for volume in volumes):
+        job = next(job.id for job in node.view.jobs_of(guest.vmid))
+        command = f"{PROGRAM} replication.delete {job}"
+        yield Obstacle(f"replication needs the same storage on every node; first remove the job: {command}")
+
+
+def _overwritten(node: Destination, guest: Guest, job: ReplicationJob) -> Iterator[str]:
+    """Yield an obstacle if the migration, which runs the job to the target, would overwrite data only that node has."""
+    found = next(overwrite_findings(node.facts, JobPlace(job.id, guest.node, node.to)), None)
+    if found is None:
+        return
+    if found.code != REPLICATION_OVERWRITES_DATA:
+        # This may be the last copy of the guest's data, or the loss is unknown, so the risk cannot be accepted.
+        yield found.message
+        return
+    message, evidence = f"{node.to} has unreplicated data of guest {guest.vmid}", found.evidence
+    finding = UNREPLICATED_DATA.finding(str(guest.vmid), message, evidence or (found.message,), node=node.to)
+    node.unreplicated_data[guest.vmid] = finding
+    if f"{finding.code}:{finding.subject}" not in node.accepted:
+        yield f"the migration would overwrite the guest's unreplicated data on {node.to}"
+
+
+def _unsalvaged_old_volumes(node: Destination, guest: Guest) -> Iterator[str]:
+    """Yield an obstacle if a restored guest would return to old volumes, which no salvage can rename afterwards."""
+    old = old_volumes(node.facts, guest.vmid, node.to)
+    # No migration overwrites them, so only a failback waits for a storage that was not listed.
+    if not (old.needs_salvage if node.mode is MigrationMode.FAILBACK else old.to_salvage):
+        return
+    message = f"{node.to} {'has' if old.to_salvage else 'may have'} unreplicated data of guest {guest.vmid}"
+    finding = UNREPLICATED_DATA.finding(str(guest.vmid), message, old.evidence, node=node.to)
+    node.unreplicated_data[guest.vmid] = finding
+    if f"{finding.code}:{finding.subject}" not in node.accepted:
+        risk = f"the guest's old disks on {node.to} could be deleted with the guest"
+        yield f"{risk}; first save them: {salvage_command(node.to)}"
+
+
+def _replica_risk_finding(risk: Risk, vmid: int, node: str) -> Finding:
+    """Return the finding for a risk that a failover shares. Its last step accepts the risk for a switchover."""
+    kind = kind_by_code(risk.code)
+    *checks, accept = kind.fix
+    command = f"{PROGRAM} guest.switchover --guests {vmid} --to {node} " + accept_option(f"{risk.code}:{vmid}")
+    fix = (*checks, pvefleet_step("", command, condition=accept.condition))
+    return kind.finding(str(vmid), f"cannot recover guest {vmid}: {risk.why}", fix=fix)
+
+
+def _needs(node: Destination, guest: Guest) -> Needs:
+    wanted = needs_of(node.facts, guest)
+    assert isinstance(wanted, Needs)
+    return wanted
+
+
+def _needs_on_target(node: Destination, guest: Guest) -> Needs:
+    assert guest.conf is not None
+    return node.storage_map.remaining_needs(_needs(node, guest), guest.conf, node.storages or {})
+
+
+def _unavailable(node: Destination, guest: Guest, name: str) -> UnavailablePool | None:
+    """Return the pool of the guest's disks that is unavailable on the node *name*, if any."""
+    pool, needs = node.pools.get(name), _needs_on_target if name == node.to else _needs
+    return pool.unavailable(disk.dataset for disk in needs(node, guest).disks) if pool else None
+
+
+def _storages_in_unavailable_pools(node: Destination, guest: Guest) -> tuple[str, ...]:
+    pool, disks = node.pools.get(node.to), _needs(node, guest).disks
+    roots = {disk.dataset.rpartition("/")[0] for disk in disks if pool and pool.unavailable((disk.dataset,))}
+    return tuple(name for name, storage in (node.storages or {}).items() if storage.get("pool") in roots)
+
+
+def _missing_disks(node: Destination, guest: Guest) -> tuple[str, ...]:
+    """Return the guest's disks that its own node does not list: they are missing, or their pool is unavailable."""
+    pool = node.pools.get(guest.node)
+    if pool is None or guest.conf is None or node.storages is None:
+        return ()
+    return tuple(disk.dataset for disk in _needs(node, guest).disks if disk.dataset not in pool.datasets)
+
+
+def _recovery_obstacles(
+    planned: Destination, guest: Guest, target: TargetNode, missing: tuple[str, ...]
+) -> Iterator[str]:
+    """Yield why a guest whose node has lost its disks cannot be recovered from its replica on the target."""
+    wanted, unavailable = _needs(planned, guest), _unavailable(planned, guest, guest.node)
+    cause = unavailable.explanation if unavailable else f"{guest.node} is missing volume {', '.join(missing)}"
+    if planned.mode is not MigrationMode.SWITCHOVER:
+        now = planned.view.clock if planned.view else 0.0
+        pools = planned.pools.items()
+        copies = ((replica_of(wanted, pool, now=now).synced_at or 0, name) for name, pool in pools if pool)
+        moment, node = max(copies, default=(0, ""))
+        run = f"start the guest from its replica: {PROGRAM} guest.switchover --guests {guest.vmid} --to {node}"
+        condition = "if the pool is permanently lost, " if unavailable else ""
+        yield f"{cause}; {condition + run if moment else 'no replica was found'}"
+    if why_left_to_ha(guest, planned.ha)[0]:
+        yield (
+            "the guest is an HA resource; remove it from HA first and add it again afterwards: ha-manager remove "
+            f"{sid_of(guest)}"
+        )
+    if guest.state is GuestState.RUNNING:
+        yield f"the guest is still running on {guest.node}; stop it before you start its replica; {cause}"
+    if wanted.lock:
+        yield f"the guest is locked ({wanted.lock})"
+    yield from wanted.node_bound
+    if crowded := target.capacity_problem(wanted, start=not wanted.template):
+        yield f"not enough capacity on {target.name}: {crowded}"
+
+
+def free_space(facts: ClusterFacts, node: str) -> dict[str, int]:
+    """Return the free bytes of each active storage of *node*."""
+    room = next((member.get(ROOM) for member in facts.responding_nodes if member.name == node), None)
+    found = room.storages.or_else(()) if room else ()
+    return {storage.name: storage.available * 1024 for storage in found if storage.status == "active"}
+
+
+def _reserve_disk_space(node: Destination, guest: Guest) -> str:
+    """Reserve space for file, LVM and remapped ZFS disks, and return a warning if they would not fit when full.
+
+    This is only a warning, because most disks are not full.
+    """
+    found, storages, free, to = "", node.storages or {}, node.free, node.to
+    disks = list(fully_copied_disks(guest.conf, storages)) if guest.conf else []
+    disks += [(volume.storages[0].id, volume.size or 0) for volume in _remapped(node, guest) if volume.dataset]
+    for source, size in disks:
+        name = node.storage_map.target_of(source, storages)
+        if name in free:
+            free[name] -= size
+            if free[name] < 0:
+                short = -free[name] / GIB
+                found = f"storage {name} on {to} would be {short:.1f} GiB too small if the guest's disks filled up"
+    return found

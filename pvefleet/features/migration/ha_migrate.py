@@ -1,0 +1,117 @@
+"""``ha.migrate`` and ``ha.relocate``: have HA move an HA guest, and the guests that a rule keeps with it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import ClassVar
+
+from pvefleet.core.advice import Fix, pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.drain import MIGRATION_WOULD_FAIL
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.features.guests.placement.prerequisites import migration_doubts
+from pvefleet.features.guests.placement.transfer_fit import transfer_findings
+from pvefleet.features.guests.provider_findings import guest_stop_findings
+from pvefleet.features.guests.steps.copy_estimate import estimate_promised
+from pvefleet.features.guests.steps.downtime import impact_line, migration_impact, restart_impact
+from pvefleet.features.guests.steps.provider_gate import with_provider_gate
+from pvefleet.features.ha.forced_stop import shutdown_warning
+from pvefleet.features.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
+from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.features.migration.destination import PLAN_READS, MigrationMode, destination
+from pvefleet.features.migration.guest_remedies import obstacle_fix
+from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.inventory import guest_inventory
+
+_RELOCATE_FIX = (
+    pvefleet_step(
+        "Relocate the guest instead, which stops it and starts it on the target",
+        "pvefleet ha.relocate {guest} {to} --plan",
+    ),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _MoveGuest(Procedure[Premise]):
+    """Move one guest to another node. *guest* is its VMID, its name or its HA service ID."""
+
+    reads: ClassVar[frozenset[Section]] = PLAN_READS
+    traits = Traits(step_guard=with_provider_gate)
+    verb: ClassVar[str]
+
+    guest: str
+    node: str
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return f"{self.verb} guest {self.guest} to {self.node}"
+
+    @property
+    def _order(self) -> MoveRequest:
+        return MoveRequest(self.verb, self.guest, self.node)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield HA's own objections, and the obstacles that HA does not check: disks, devices and capacity."""
+        yield from self._order.findings(facts)
+        target, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.moving_sids(facts)
+        guests = [
+            guest for guest in guest_inventory(facts).guests if sid_of(guest) in movers and guest.node != self.node
+        ]
+        yield from transfer_findings(facts, ((guest.node, self.node) for guest in guests))
+        yield from migration_doubts(facts, {guest.vmid: self.node for guest in guests})
+        running = (guest for guest in guests if guest.state is GuestState.RUNNING)
+        restarted = {guest.vmid for guest in running if guest.type == "lxc" or self.verb != MIGRATE}
+        yield from guest_stop_findings(facts, restarted)
+        for guest in guests:
+            fit = target.fit(guest, by_ha=True, live=self.verb == MIGRATE)
+            if fit.may_try:
+                target.reserve(guest)
+            if not fit.why:
+                continue
+            fix: Fix = _RELOCATE_FIX if fit.obstacles and not target.fit(guest, by_ha=True, live=False).why else ()
+            fix = fix or obstacle_fix(facts, guest, self.node, fit)
+            verdict = "cannot be moved" if fit.obstacles else "may fail to move"
+            message, names = (
+                f"{sid_of(guest)} {verdict} to {self.node}: {fit.why}",
+                {"node": guest.node, "to": self.node},
+            )
+            yield MIGRATION_WOULD_FAIL.finding(sid_of(guest), message, (), fix=fix, guest=self.guest, **names)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        return self._order.premise(facts)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the downtime of the guest and of the guests that HA keeps with it."""
+        guests = premise.promises(self.node)
+        copies = estimate_promised(facts, guests, live=self.verb == MIGRATE)
+        running = [guest for guest in guests if guest.running]
+        if running and self.verb == RELOCATE:
+            lines = restart_impact("down until restarted on the target", running, copies)
+            return (*lines, shutdown_warning(guest.sid for guest in running))
+        stopped = () if running else impact_line("no downtime (already stopped)", guests)
+        return (*stopped, *migration_impact(guests, copies))
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield the single step, or nothing if the guest is already on the node."""
+        return self._order.lanes(premise)
+
+
+@dataclass(frozen=True, slots=True)
+class MigrateGuest(_MoveGuest):
+    """Have HA migrate a guest."""
+
+    name: ClassVar[str] = "ha.migrate"
+    verb: ClassVar[str] = MIGRATE
+
+
+@dataclass(frozen=True, slots=True)
+class RelocateGuest(_MoveGuest):
+    """Have HA shut a guest down, move it, and start it again."""
+
+    name: ClassVar[str] = "ha.relocate"
+    verb: ClassVar[str] = RELOCATE

@@ -1,0 +1,236 @@
+"""``node.power``: read a node's power state, power it off after a typed confirmation, or power it on safely.
+
+A cycle includes a normal power-off with all its checks. The checks for the node's return come first, so that a node is
+never powered off only to find that it must stay off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from pvefleet.cli.change import run_context_for
+from pvefleet.cli.consent import parse_accepts, require_confirmation_text
+from pvefleet.cli.evidence import power as rules
+from pvefleet.cli.evidence import power_off
+from pvefleet.cli.evidence.bmc import cut_power, log_power_action, other_node_names, require_bmc
+from pvefleet.cli.evidence.power import PowerOutcome, PowerReport
+from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.registry import view_of
+from pvefleet.cli.views.present import present_plan
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.bmc import Bmc, Power, PowerReading
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.formatting import listed
+from pvefleet.core.inventory import NodeEntry
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import journal_copies
+from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.guests import providers
+from pvefleet.features.node_power import power_on_checks, provider_checks
+
+_ACTIONS = ("status", "on", "off", "cycle")
+
+
+def node_power(fleet: Fleet, action: str, *, confirm: str, plan: bool, accept: Sequence[str] = ()) -> PowerReport:
+    """Read or switch the power of the target node. *accept* applies only to ``on`` and ``cycle``."""
+    if action not in _ACTIONS:
+        raise UsageError(f"invalid action {action!r}: the actions of node.power are {listed(_ACTIONS)}")
+    if action in ("status", "off"):
+        if accept:
+            hint = "the action off requires a typed confirmation instead; --plan shows the text"
+            raise UsageError("--accept only applies to the actions on and cycle", hint=hint)
+        return _read_or_power_off(fleet, action, confirm=confirm, plan=plan)
+    (entry,) = fleet.targets
+    status = _read_or_power_off(fleet, "status", confirm="", plan=False)
+    accepts = parse_accepts(accept)
+    if action == "cycle":
+        return _cycle(fleet, entry, status, accepts, confirm=confirm, plan=plan)
+    if status.power is Power.ON:
+        return replace(status, outcome=PowerOutcome.ALREADY_ON)
+    checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
+    if plan:
+        return checked.report
+    present_plan(checked.report, view_of)
+    _refuse_if_blocked(checked.report)
+    _confirm_power_on(fleet, entry, confirm)
+    # Check again: the operator may have taken an hour to answer.
+    checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
+    _refuse_if_blocked(checked.report)
+    return _power_on(fleet, entry, checked)
+
+
+@dataclass(frozen=True, slots=True)
+class _CheckedPlan:
+    """A plan to power a node on, and the facts on which it is based."""
+
+    report: PowerReport
+    facts: ClusterFacts
+
+
+def _check_return(
+    fleet: Fleet, entry: NodeEntry, status: PowerReport, accepts: Sequence[Accept], outcome: PowerOutcome
+) -> _CheckedPlan:
+    facts = fleet.facts(*power_on_checks.READS)
+    findings = (
+        *status.findings,
+        *power_on_checks.power_on_findings(facts, entry, journal_copies.read_runs(run_context_for(fleet))),
+    )
+    acceptance = assess_risks(findings, accepts, always=power_on_checks.BLOCKING_CODES)
+    require_valid_accepts(acceptance)
+    report = replace(
+        status,
+        outcome=outcome,
+        guests=rules.guests_of(facts, entry),
+        confirmation=entry.name,
+        findings=findings,
+        refusals=tuple(f"{finding.code}:{finding.subject}" for finding in acceptance.blocking),
+        accepted=acceptance.accepted,
+    )
+    return _CheckedPlan(report, facts)
+
+
+def _cycle(
+    fleet: Fleet, entry: NodeEntry, status: PowerReport, accepts: Sequence[Accept], *, confirm: str, plan: bool
+) -> PowerReport:
+    checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_CYCLE)
+    if plan:
+        off_report = _read_or_power_off(fleet, "off", confirm="", plan=True)
+        return replace(
+            checked.report,
+            readings=off_report.readings,
+            member=off_report.member,
+            note=off_report.note,
+            confirmation=off_report.confirmation or entry.name,
+            findings=tuple(dict.fromkeys((*off_report.findings, *checked.report.findings))),
+        )
+    if checked.report.refusals:
+        present_plan(checked.report, view_of)
+        _refuse_if_blocked(checked.report)
+    off_report = _read_or_power_off(fleet, "off", confirm=confirm, plan=False)
+    if off_report.outcome is PowerOutcome.ALREADY:
+        _confirm_power_on(fleet, entry, confirm)
+    elif off_report.outcome is not PowerOutcome.OFF:
+        return off_report
+    return _power_on(fleet, entry, replace(checked, report=replace(checked.report, readings=off_report.readings)))
+
+
+def _refuse_if_blocked(report: PowerReport) -> None:
+    """Raise Refused if a finding blocks the plan."""
+    blockers = [finding for finding in report.findings if f"{finding.code}:{finding.subject}" in report.refusals]
+    if blockers:
+        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=blockers[0].advice)
+
+
+def _confirm_power_on(fleet: Fleet, entry: NodeEntry, confirm: str) -> None:
+    require_confirmation_text(entry.name, f"power on {entry.name}", confirm=confirm, environment=fleet.environment)
+
+
+def _power_on(fleet: Fleet, entry: NodeEntry, checked: _CheckedPlan) -> PowerReport:
+    report, facts, environment = checked.report, checked.facts, fleet.environment
+    accepted_text = "".join(f"; accepted {risk.code}:{risk.subject}: {risk.reason}" for risk in report.accepted)
+    log_power_action(fleet, facts, entry.name, f"powering on {entry.pve_name} through its BMC{accepted_text}")
+    bmc = require_bmc(fleet, entry)
+    result = power_off.switch_and_verify(bmc, bmc.on, Power.ON, clock=environment.monotonic, pause=environment.pause)
+    log_power_action(fleet, facts, entry.name, f"powering on {entry.pve_name}: {result.outcome.value}")
+    readings = (*report.readings, *result.readings)
+    return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
+
+
+def _read_or_power_off(fleet: Fleet, action: str, *, confirm: str, plan: bool) -> PowerReport:
+    """Read the power state of the target node, or power it off. *action* is ``status`` or ``off``."""
+    (entry,) = fleet.targets
+    bmc = require_bmc(fleet, entry)
+    if action == "status":
+        with fleet.waits.waiting_for([f"the BMC of {entry.name}"]):
+            reading = bmc.status()
+        findings = tuple(rules.power_off_findings(entry, reading, (), other_nodes=other_node_names(fleet, entry)))
+        return PowerReport(
+            fleet.cluster, entry.name, entry.pve_name, bmc.where, PowerOutcome.READ, (reading,), findings=findings
+        )
+    return _power_off(fleet, entry, bmc, confirm=confirm, plan=plan)
+
+
+def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: bool) -> PowerReport:
+    first_reading = bmc.status()
+    facts = fleet.facts(*providers.READS)
+    if first_reading.power is Power.OFF:
+        power_off.wait_between_readings(first_reading, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
+    report = _plan_power_off(
+        fleet, entry, bmc, facts, (first_reading, power_off.read_power(bmc, fleet.environment.monotonic))
+    )
+    if plan or report.outcome is PowerOutcome.ALREADY:
+        return report
+    present_plan(report, view_of)
+    blockers = [finding for finding in report.findings if not finding.acceptable]
+    if blockers:
+        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=blockers[0].advice)
+    environment = fleet.environment
+    require_confirmation_text(report.confirmation, f"power off {entry.name}", confirm=confirm, environment=environment)
+    if not confirm:
+        facts = fleet.facts(*providers.READS)
+        _refuse_if_needed_again(entry, facts, report.confirmation)
+    result = cut_power(fleet, entry, bmc, facts)
+    readings = (*report.readings, *result.readings)
+    return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
+
+
+def _refuse_if_needed_again(entry: NodeEntry, facts: ClusterFacts, confirmed: str) -> None:
+    """Raise Refused if the node has rejoined, or has become necessary for quorum, while the prompt was open."""
+    viewers, needed = rules.quorate_viewers(facts, entry), _quorum_loss_reason(facts, entry)
+    if rules.power_off_confirmation(entry, viewers, needed) not in (confirmed, entry.name):
+        raise Refused(
+            f"refused, no changes were made: the cluster has changed while the prompt was open, "
+            f"and {entry.name} is {'needed for quorum' if needed else 'a quorate member'} now",
+            hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"),
+        )
+
+
+def _quorum_loss_reason(facts: ClusterFacts, entry: NodeEntry) -> str:
+    if not rules.quorate_viewers(facts, entry):
+        return ""
+    return rules.quorum_loss_reason(facts, entry) or provider_checks.qdevice_loss_reason(facts, entry.name)
+
+
+def _plan_power_off(
+    fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: ClusterFacts, readings: tuple[PowerReading, ...]
+) -> PowerReport:
+    viewers, needed_for_quorum = rules.quorate_viewers(facts, entry), _quorum_loss_reason(facts, entry)
+    findings = tuple(
+        rules.power_off_findings(
+            entry,
+            readings[-1],
+            viewers,
+            other_nodes=other_node_names(fleet, entry),
+            needed=needed_for_quorum,
+            run=_open_run_on(fleet, entry),
+        )
+    )
+    already_off = (
+        power_off.is_confirmed_off(list(readings)) and not viewers and all(finding.acceptable for finding in findings)
+    )
+    if not already_off:
+        findings += tuple(provider_checks.storage_findings(facts, entry.name))
+    return PowerReport(
+        cluster=fleet.cluster,
+        node=entry.name,
+        pve_name=entry.pve_name,
+        bmc=bmc.where,
+        outcome=PowerOutcome.ALREADY if already_off else PowerOutcome.WOULD,
+        readings=readings,
+        member=viewers,
+        guests=rules.guests_of(facts, entry),
+        confirmation="" if already_off else rules.power_off_confirmation(entry, viewers, needed_for_quorum),
+        note=""
+        if facts.responding_nodes
+        else f"no node could be read, so it is unknown whether {entry.name} is a cluster member",
+        findings=findings,
+    )
+
+
+def _open_run_on(fleet: Fleet, entry: NodeEntry) -> str:
+    """Return the ID of the open run that includes the node, or an empty string. Reads local and remote journals."""
+    known = journal_copies.read_runs(run_context_for(fleet))
+    changes = (run for run in known.runs if not (run.closed or run.is_runbook))
+    return next((run.header.id for run in changes if entry.name in run.header.nodes), "")

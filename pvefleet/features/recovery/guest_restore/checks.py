@@ -1,0 +1,153 @@
+"""Checks for the steps of a restore.
+
+A failed restore can leave a configuration behind, so a configuration proves nothing. The scripts write a *receipt* on
+the node once the native command has succeeded, and only that counts as done.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pvefleet.core.copy_progress import describe_progress
+from pvefleet.core.failure_reason import is_archive_damage
+from pvefleet.engine.commands import REFUSED
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.observation import ProblemKind
+from pvefleet.features.guest_power.checks import can_start_guests
+from pvefleet.features.guests.steps import gates
+from pvefleet.features.recovery.guest_restore.archive_check import DAMAGED
+from pvefleet.features.recovery.guest_restore.premise import OldVolume, RestoredGuest
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guests.ownership import (
+    confirmed_owner,
+    confirmed_owners,
+    confirming_nodes,
+    why_owners_are_unconfirmed,
+)
+from pvefleet.model.membership import cluster_nodes, lacks_pmxcfs
+from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.model.quorum.expected_votes import offline_nodes
+from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.replicas.target_only import pool_of
+from pvefleet.model.runs import detached_tasks
+from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
+
+
+@cached_per_facts
+def nodes_without_pmxcfs(facts: ClusterFacts) -> frozenset[str]:
+    """Return the quorate nodes whose pmxcfs is stopped or hung. A restore changes nothing on them."""
+    return frozenset(node.name for node in cluster_nodes(facts) if lacks_pmxcfs(node))
+
+
+def writable_nodes(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the nodes that can create a guest."""
+    return tuple(node.name for node in cluster_nodes(facts) if can_start_guests(facts, node=node.name).met)
+
+
+def why_cluster_is_not_ready(facts: ClusterFacts) -> str:
+    """Return why the state of quorum and /etc/pve allows no restore, or an empty string."""
+    if unconfirmed := why_owners_are_unconfirmed(facts):
+        return unconfirmed
+    if unlisted := ", ".join(node.name for node in confirming_nodes(facts) if not node.guests_owned.is_read):
+        return f"the guest list of {unlisted} could not be read"
+    if not writable_nodes(facts):
+        if late := ", ".join(node.name for node in facts.responding_nodes if node.quorum.kind is ProblemKind.TIMED_OUT):
+            return f"the quorum status of {late} could not be read"
+        return "no reachable node is quorate and can write to /etc/pve"
+    return "" if confirmed_owners(facts).is_read else "the nodes do not agree on which node owns each guest"
+
+
+def is_owned_by(facts: ClusterFacts, *, vmid: int, nodes: Sequence[str]) -> Verdict:
+    """Check that one of *nodes* has the guest's configuration. An empty name stands for no configuration."""
+    # Other guests are being created meanwhile, so the nodes need to agree only about this one.
+    owner = confirmed_owner(facts, vmid).or_none
+    if owner is None or owner in nodes_without_pmxcfs(facts):
+        return gates.OWNERS_DISAGREE
+    if owner in nodes:
+        return MET
+    return unmet(f"guest {vmid} has a configuration on {owner}" if owner else f"guest {vmid} has no configuration")
+
+
+def runs_nowhere(facts: ClusterFacts, *, vmid: int) -> Verdict:
+    """Check that no member runs a VM or container with this VMID. A member without quorum may be unread."""
+    outside = hosts_outside_cluster(facts)
+    running = (
+        node for node in facts.responding_nodes if node.name not in outside and gates.nodes_running([node], vmid)
+    )
+    return gates.runs_on_none_of((*running, *cluster_nodes(facts)), vmid)
+
+
+def is_not_replicating(facts: ClusterFacts, *, vmid: int, node: str) -> Verdict:
+    """Check that no replication run of the guest is in progress on its *node*. Disabling a job does not stop one."""
+    owner = replication_view(facts).owners.get(node)
+    if owner is None or owner.running is None:
+        return unmet(f"the replication state on {node} could not be read")
+    busy = any(guest == vmid for guest, _ in owner.running)
+    return unmet(f"a replication run of guest {vmid} is still in progress") if busy else MET
+
+
+def has_receipt(facts: ClusterFacts, *, node: str, receipts: Sequence[str]) -> Verdict:
+    """Check that *node* has one of these receipts."""
+    found = (detached_tasks.task_on(facts, node=node, task=receipt) for receipt in receipts)
+    if any(task is not None and task.exit == 0 for task in found):
+        return MET
+    return unmet(f"{node} has no record that the command succeeded")
+
+
+def is_online(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that *node* is not known to be down, so that its tasks are worth waiting for."""
+    if node in offline_nodes(facts) and all(member.name != node for member in facts.responding_nodes):
+        return Verdict(False, f"{node} has left the cluster", final=True, needs_second_poll=True)
+    return MET
+
+
+def task_succeeded(facts: ClusterFacts, *, node: str, task: str, receipts: Sequence[str], advice: str) -> Verdict:
+    """Check that a queued *task* has left one of its *receipts*. *advice* is added to the reason of a failure."""
+    if has_receipt(facts, node=node, receipts=receipts).met:
+        return MET
+    if not (online := is_online(facts, node=node)).met:
+        return online
+    record = detached_tasks.task_on(facts, node=node, task=task)
+    if record is None:
+        is_read = detached_tasks.is_not_running(facts, node=node, task=task)
+        # A task that is dropped from the queue leaves no record.
+        return Verdict(False, "the task has not run", final=True, needs_second_poll=True) if is_read.met else is_read
+    if record.running:
+        return unmet(describe_progress(record.last_line) or f"queued or starting on {node}")
+    if record.exit is None:
+        return Verdict(False, record.failure, final=True, needs_second_poll=True)
+    reason = record.failure_line or record.last_line or f"exit status {record.exit}"
+    return failed_permanently(f"{reason}{advice}", undone=record.exit == REFUSED)
+
+
+def has_damaged_archive(facts: ClusterFacts, guest: RestoredGuest) -> bool:
+    """Return whether the guest's last task has found its archive damaged. *facts* must hold TASKS."""
+    record = detached_tasks.task_on(facts, node=guest.node, task=f"restore-{guest.vmid}")
+    return record is not None and (record.last_line.startswith(DAMAGED) or is_archive_damage(record.failure_line))
+
+
+def volumes_are_renamed(facts: ClusterFacts, *, volumes: Sequence[OldVolume], back: bool = False) -> Verdict:
+    """Check that all *volumes* exist under their new names or, with *back*, under their original names only."""
+    for volume in volumes:
+        pool = pool_of(facts, volume.node)
+        if pool is None:
+            return unmet(f"the ZFS pools of {volume.node} could not be read")
+        if unavailable := pool.unavailable((volume.aside,)):
+            return unmet(unavailable.explanation)
+        if (volume.aside in pool.datasets) == back:
+            current, wanted = (volume.aside, volume.dataset) if back else (volume.dataset, volume.aside)
+            return unmet(f"ZFS volume {current} on {volume.node} has not been renamed to {wanted}")
+    return MET
+
+
+def no_native_restore_runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+    """Check that no Proxmox VE task is restoring *vmid* on *node*. *facts* must hold GUEST_MARKS.
+
+    Such a task can outlive the script that started it. When it fails, it deletes the configuration and the volumes of
+    the VMID by name, whichever guest they belong to by then.
+    """
+    for task in facts.node(node)[GUEST_MARKS].tasks.value:
+        if task.upid.type in ("qmrestore", "vzrestore") and task.upid.id == str(vmid):
+            return unmet(f"the Proxmox VE task that restores guest {vmid} is still running on {node}")
+    return MET

@@ -1,0 +1,44 @@
+"""``guest.backups``, and reading the restore points with as little work for a backup server as possible."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from pvefleet.cli.fleet import Fleet
+from pvefleet.facts.backup.backups import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.section import Section
+from pvefleet.features.guests.backup.restore_points import has_unlisted_server
+from pvefleet.features.guests.list_command import sections_for
+from pvefleet.features.guests.selector import named_vmids, parse
+from pvefleet.features.recovery.guest_restore.archive_command import read_archive_configs
+from pvefleet.features.recovery.guest_restore.listing import backup_list, points_to_identify
+from pvefleet.features.recovery.guest_restore.listing_report import GuestBackupsReport
+
+_MAX_FILTERS = 8
+"""Each VMID costs a call of pvesh on every node, so one complete listing is better for more guests."""
+
+
+def list_backups(fleet: Fleet, text: str) -> GuestBackupsReport:
+    """Return the restore points of the guests that the selector *text* selects.
+
+    A recording has no archives, so a replay takes the names of deleted guests from the notes of their backups.
+    """
+    selector = parse(text)
+    facts = read_restore_points(fleet, named_vmids(selector), GUEST_CONFIGS, *sections_for(selector))
+    is_live = fleet.replay is None and fleet.offline is None
+    read = read_archive_configs(fleet, points_to_identify(facts, selector) if is_live else ())
+    configs = {point.vmid: config.value for point, config in read.items() if config.or_none}
+    return backup_list(facts, selector, configs, fleet.selected_node_names)
+
+
+def read_restore_points(fleet: Fleet, vmids: Collection[int], *sections: Section) -> ClusterFacts:
+    """Read RESTORE_POINTS and *sections*. With *vmids*, the backups of other guests may be missing."""
+    sections = (RESTORE_POINTS, *sections)
+    if fleet.record or fleet.replay or fleet.offline:
+        return fleet.facts(*sections)
+    if 0 < len(vmids) <= _MAX_FILTERS:
+        return fleet.facts(*sections, server_snapshots_of(vmids))
+    facts = fleet.facts(*sections, SERVERS_LISTED_ONCE)
+    return fleet.facts(*sections) if has_unlisted_server(facts) else facts

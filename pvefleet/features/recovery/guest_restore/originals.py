@@ -1,0 +1,445 @@
+"""What exists of a guest before its restore: its identity, volumes and replicas, and what blocks the restore."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import count
+
+from parsers.guest_conf import GuestConf
+from parsers.storage_cfg import Storage
+from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.guest_restore import (
+    BACKUP_JOB_PAUSED,
+    BACKUP_OF_OTHER_GUEST,
+    HELD_GUEST_HAS_DISKS,
+    ORIGINAL_MAY_RUN,
+    REPLICA_IS_NEWER,
+    VOLUME_IS_REPLICA,
+)
+from pvefleet.core.findings.unexplained_data import UNEXPLAINED_DISKS
+from pvefleet.core.formatting import listed, span
+from pvefleet.core.statements import off_option
+from pvefleet.core.storage.types import is_local_zfs
+from pvefleet.facts.backup.archive_configs import DiskContent
+from pvefleet.facts.backup.jobs import BACKUP_JOBS
+from pvefleet.facts.backup.node_restore import HELD_VOLUMES
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.features.failover.decide import cluster_storages, cluster_time
+from pvefleet.features.guests.comparison.compare import compare_with_config
+from pvefleet.features.guests.comparison.disks import missing_disks
+from pvefleet.features.guests.comparison.findings import data_finding, doubt_findings
+from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, recent_rebuild
+from pvefleet.features.guests.needs import needs_from_config
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.features.guests.replicas.state import latest_common_snapshot
+from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.features.recovery.guest_restore import checks
+from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
+from pvefleet.features.recovery.guest_restore.premise import OldVolume
+from pvefleet.features.snapshots.external_tools import SENDERS, tool_of_snapshot
+from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.identity import guest_uid
+from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.guests.ownership import confirmed_owners
+from pvefleet.model.membership import cluster_nodes, membership
+from pvefleet.model.quorum.expected_votes import are_confirmed_down
+from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.replicas.target_only import pool_of, unavailable_for_guest
+from pvefleet.model.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
+from pvefleet.model.replicas.volumes import (
+    dataset_of,
+    disk_volumes,
+    first_volume,
+    is_volume,
+    split_properties,
+)
+
+_VOLUME_NAME = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/,]+")
+_MAC = re.compile(r"=((?:[0-9a-f]{2}:){5}[0-9a-f]{2})")
+_DEVICE = re.compile(r"(?:hostpci|usb|serial|parallel|dev)[0-9]+")
+_NOT_ATTACHED = ("unused", "vmstate")
+_SLOW_NODE_FIX = (
+    manual_step("Run the command again"),
+    pvefleet_step("check it", "pvefleet cluster.check", condition="If the node is still slow"),
+)
+_COPY_REPLICA_FIX = (
+    native_step(
+        "The guest has no configuration, so copy the data that you need from the replica on {node}",
+        "zfs list",
+        node="{node}",
+    ),
+)
+_NODE_DOWN_FIX = (
+    manual_step("Make sure that {node} is powered off, then add " + off_option("{node}")),
+    pvefleet_step("Show the signs of life", "pvefleet node.evidence {node}"),
+)
+_FORMER_NODE_FIX = (
+    manual_step("Make sure that the former member {node} is not running the guest"),
+    manual_step("Move the guest's configuration file from /etc/pve/nodes/{node} to the directory of a cluster member"),
+    pvefleet_step("Then run the restore again. Check the guest's new node", "pvefleet guest.list {subject}"),
+)
+_NODE_UNREAD_FIX = (manual_step("Restore access to {node}"), pvefleet_step("Check the nodes", "pvefleet cluster.nodes"))
+_PMXCFS_FIX = (
+    manual_step("Repair pmxcfs on {node} first"),
+    pvefleet_step("Show the cause and its fix", "pvefleet cluster.status"),
+)
+_TASK_FIX = (
+    manual_step("Wait until the task has ended"),
+    native_step("List the tasks on {node}", "pvenode task list --source active", node="{node}"),
+)
+_FAILOVER_FIX = (
+    pvefleet_step(
+        "",
+        "pvefleet guest.failover {lost} --guests {subject}",
+        condition="To start the guest with its newer data instead",
+    ),
+)
+
+
+@cached_per_facts
+def zfs_volumes(facts: ClusterFacts) -> Mapping[int, list[tuple[str, str]]]:
+    """Return the node and dataset of each guest volume on the cluster's ZFS storages, by the VMID in its name."""
+    storages = replication_view(facts).storages.value
+    parents = {storage.get("pool") for storage in storages.values() if is_local_zfs(storage)}
+    found: dict[int, list[tuple[str, str]]] = defaultdict(list)
+    for node in cluster_nodes(facts):
+        pool = pool_of(facts, node.name)
+        for dataset in pool.datasets if pool else ():
+            parent, _, name = dataset.rpartition("/")
+            if parent in parents and (match := _VOLUME_NAME.fullmatch(name)):
+                found[int(match[1])].append((node.name, dataset))
+    return dict(found)
+
+
+@cached_per_facts
+def _borrowed_volumes(facts: ClusterFacts) -> frozenset[str]:
+    """Return the names of the volumes that a guest with another VMID uses, such as the base of a linked clone."""
+    return frozenset(
+        match[0]
+        for guest in guest_inventory(facts).guests
+        for key, value in (guest.conf.options if guest.conf else ())
+        if is_volume(key)
+        for match in _VOLUME_NAME.finditer(first_volume(value))
+        if int(match[1]) != guest.vmid
+    )
+
+
+def volumes_to_rename(
+    facts: ClusterFacts, backup: ChosenBackup, *, target: str, key: str, storages: Mapping[str, Storage]
+) -> tuple[OldVolume, ...]:
+    """Return the guest's ZFS volumes on all nodes, which replication of the restored guest would delete as stale.
+
+    A VM disk that is not in the backup keeps its name on the *target*, where it becomes an unused disk of the VM.
+    """
+    dropped = {
+        f"{storages[disk.storage].get('pool')}/{disk.volume.partition(':')[2]}"
+        for disk in backup.disks
+        if disk.content in (DiskContent.DROPPED, DiskContent.REFERENCED) and disk.storage in storages
+    }
+    return tuple(
+        OldVolume(node, dataset, _free_name(facts, node, dataset, key), _reservation(facts, node, dataset))
+        for node, dataset in zfs_volumes(facts).get(backup.vmid, ())
+        if dataset.rpartition("/")[2] not in _borrowed_volumes(facts)
+        and not (node == target and dataset in dropped)
+        and node not in checks.nodes_without_pmxcfs(facts)
+    )
+
+
+def _reservation(facts: ClusterFacts, node: str, dataset: str) -> int:
+    pool = pool_of(facts, node)
+    return pool.datasets[dataset].reservation if pool else 0
+
+
+def may_keep_old_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> bool:
+    """Return whether *node* may have old volumes of the guest that the restore cannot rename."""
+    is_member = any(member.name == node for member in cluster_nodes(facts))
+    is_unread = not is_member or pool_of(facts, node) is None or node in checks.nodes_without_pmxcfs(facts)
+    return is_unread or pool_hiding_volumes(facts, backup, node) is not None
+
+
+def pool_hiding_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> UnavailablePool | None:
+    """Return the unavailable pool in which *node* may have old volumes of the guest, which cannot be renamed."""
+    configs = (replication_view(facts).configs.get(backup.vmid), backup.config.conf)
+    return next(filter(None, (unavailable_for_guest(facts, node, backup.vmid, conf) for conf in configs if conf)), None)
+
+
+def _free_name(facts: ClusterFacts, node: str, dataset: str, key: str) -> str:
+    (parent, _, name), pool = dataset.rpartition("/"), pool_of(facts, node)
+    names = (f"{parent}/old-{key}{f'.{number}' if number > 1 else ''}-{name}" for number in count(1))
+    return next(name for name in names if pool is None or name not in pool.datasets)
+
+
+def unsaved_disks(backup: ChosenBackup, guest: Guest | None) -> dict[str, str]:
+    """Return the volume of each disk of the original whose data is not in the backup, by its option."""
+    if guest is None or guest.conf is None:
+        volumes = {disk.key: disk.volume for disk in backup.config.lacking}
+    else:
+        disks = ((key, value) for key, value in guest.conf.options if is_volume(key) and "media=cdrom" not in value)
+        volumes = {key: first_volume(value) for key, value in disks}
+    saved = {disk.key for disk in backup.config.included}
+    return {
+        key: volume
+        for key, volume in volumes.items()
+        if key not in saved and ":" in volume and not volume.startswith("/")
+    }
+
+
+def detached_disks(backup: ChosenBackup, guest: Guest | None) -> list[str]:
+    """Return the options of the disks and mount points that are empty or missing after the restore."""
+    known = {disk.key for disk in backup.disks}
+    lacking = [disk.key for disk in backup.config.lacking if disk.content is not DiskContent.REFERENCED]
+    added = (key for key in unsaved_disks(backup, guest) if key not in known and not key.startswith(_NOT_ATTACHED))
+    return [*lacking, *added]
+
+
+def has_same_devices(backup: ChosenBackup, guest: Guest | None) -> bool:
+    """Check that the guest's current configuration passes through every host device that its backup does."""
+    devices = {option for option in backup.options if _DEVICE.fullmatch(option[0])}
+    return guest is not None and guest.conf is not None and devices <= set(guest.conf.options)
+
+
+def disabled_backup_jobs_findings(facts: ClusterFacts, held: Sequence[Guest]) -> Iterator[Finding]:
+    """Yield a finding for each backup job that holding these guests disables for all its other guests too."""
+    lists = (node[BACKUP_JOBS].or_none for node in cluster_nodes(facts))
+    for job in next((jobs for jobs in lists if jobs is not None), ()):
+        if job.pool:
+            included = [guest.vmid for guest in held if guest.pool == job.pool]
+        elif job.id.startswith("vzdump.cron:"):
+            vmids = (guest.vmid for guest in held)
+            included = [vmid for vmid in vmids if (vmid in job.vmids if job.vmids else vmid not in job.excluded)]
+        else:
+            continue
+        if job.enabled and included:
+            message = (
+                f"backup job {job.id} is disabled until {format_vmids(included)} can be released; "
+                "a copy backs up its other guests"
+            )
+            yield BACKUP_JOB_PAUSED.finding(job.id, message)
+
+
+def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
+    """Return a clause that says what uses a VMID; empty if nothing is known to.
+
+    *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS and HELD_GUESTS.
+    """
+    if owner := confirmed_owners(facts).or_else({}).get(vmid):
+        return f"guest {vmid} exists on {owner}"
+    if not (stopped := checks.runs_nowhere(facts, vmid=vmid)).met:
+        return stopped.why
+    for node, dataset in zfs_volumes(facts).get(vmid, ()):
+        return f"the volume {dataset} exists on {node}"
+    if vmid in ha_states(facts):
+        return f"an HA resource with the VMID {vmid} exists"
+    if jobs := [job.id for job in replication_view(facts).jobs_of(vmid)]:
+        return f"replication job {jobs[0]} exists"
+    return f"guest {vmid} is held after an unfinished restore" if vmid in held_guests(facts).or_else(()) else ""
+
+
+@cached_per_facts
+def ha_states(facts: ClusterFacts) -> Mapping[int, str]:
+    """Return the requested state of each HA resource, by VMID."""
+    lists = (node[GUEST_CONFIGS].ha.or_none for node in cluster_nodes(facts) if node.has(GUEST_CONFIGS))
+    resources = next((found for found in lists if found is not None), ())
+    return {resource.vmid: resource.state or "started" for resource in resources if resource.vmid is not None}
+
+
+def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Finding | None:
+    """Return a finding if the original may be running, or a task may be working on it."""
+    obstacle = _why_original_may_run(facts, vmid, guest)
+    if obstacle is None:
+        return None
+    cause, fix = obstacle
+    message = f"cannot restore guest {vmid}: {cause}"
+    return ORIGINAL_MAY_RUN.finding(str(vmid), message, fix=fix, node=guest.node if guest else "")
+
+
+def _why_original_may_run(facts: ClusterFacts, vmid: int, guest: Guest | None) -> tuple[str, Fix] | None:
+    """Return the cause and its fix, or None if the original is known to be stopped and idle."""
+    stopped = checks.runs_nowhere(facts, vmid=vmid)
+    if stopped.final:
+        return stopped.why, ()
+    if not stopped.met:
+        return stopped.why, _SLOW_NODE_FIX
+    if guest is None:
+        return None
+    if guest.owner_down:
+        return _why_dead_owner_may_run(facts, guest.node)
+    if all(node.name != guest.node for node in cluster_nodes(facts)):
+        return f"its node {guest.node} is running, but is not quorate or could not be read", _NODE_UNREAD_FIX
+    if guest.node in checks.nodes_without_pmxcfs(facts):
+        return f"/etc/pve could not be read on its node {guest.node}", _PMXCFS_FIX
+    if guest.has_running_task is None:
+        return f"the tasks on {guest.node} could not be read", _TASK_FIX
+    if guest.has_running_task:
+        return f"a task is working on it on {guest.node}", _TASK_FIX
+    return None
+
+
+def _why_dead_owner_may_run(facts: ClusterFacts, owner: str) -> tuple[str, Fix] | None:
+    """Return why the offline *owner* is not confirmed to be down, with the fix; None if it is confirmed."""
+    down = are_confirmed_down(facts, names=(owner,))
+    if down.met:
+        return None
+    # Neither --off nor node.evidence accepts a node that hosts.toml does not list.
+    is_known = facts.find_node(owner) is not None or any(peer.name == owner for peer in membership(facts).peers)
+    return down.why, _NODE_DOWN_FIX if is_known else _FORMER_NODE_FIX
+
+
+def surviving_disks_finding(facts: ClusterFacts, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
+    """Return a finding if any disk of a held guest exists, or may exist. *facts* must hold HELD_VOLUMES."""
+    if guest.conf and (unavailable := unavailable_for_guest(facts, guest.node, guest.vmid)):
+        message = f"guest {guest.vmid} is held, and may have disks that are newer than the backup: {unavailable.why}"
+        fix = (manual_step("restore the guest without --held", condition=POOL_IS_LOST), *unavailable.fix)
+        return HELD_GUEST_HAS_DISKS.finding(str(guest.vmid), message, fix=fix)
+    volumes = [volume for volume in disk_volumes(guest.conf) if not volume.startswith("/")] if guest.conf else []
+    states = {volume: _has_survived(facts, guest, volume, storages) for volume in volumes}
+    if guest.conf and all(state is False for state in states.values()):
+        return None
+    labels = {True: "exists", False: "is missing", None: "may exist: its storage could not be listed"}
+    verb = "has" if any(states.values()) else "may have"
+    message = f"guest {guest.vmid} is held, but {verb} disks on {guest.node} that may be newer than the backup"
+    evidence = [f"{volume} {labels[state]}" for volume, state in states.items()]
+    return HELD_GUEST_HAS_DISKS.finding(str(guest.vmid), message, evidence, node=guest.node)
+
+
+def unexplained_data_finding(facts: ClusterFacts, backup: ChosenBackup) -> Finding | None:
+    """Return a finding if the guest has volumes that its configuration lacks, and that may be newer than the backup."""
+    comparison = compare_with_config(facts)
+    volumes = comparison.volumes.get(backup.vmid, ())
+    if all(volume.is_unchanged_replica and volume.replicated_at <= backup.taken for volume in volumes):
+        return None
+    guest = guests_by_vmid(facts).get(backup.vmid)
+    if guest and not awaits_verification(facts, guest.vmid) and not missing_disks(facts, guest, volumes):
+        return None  # The operator resets a complete guest, and the restore keeps all its volumes.
+    if (cause := data_finding(facts, comparison, backup.vmid)) is None:
+        return None
+    message = f"guest {backup.vmid} has disks that no configuration refers to, and that may be newer than the backup"
+    return UNEXPLAINED_DISKS.finding(
+        str(backup.vmid), message, cause.evidence, fix=cause.advice, affected=(backup.vmid,)
+    )
+
+
+def unsearched_findings(facts: ClusterFacts, vmids: Sequence[int]) -> Iterator[Finding]:
+    """Yield the storages that could not be searched, if the configuration of one of these guests may be outdated."""
+    guests = guests_by_vmid(facts)
+    if any(is_from_rebuild(facts, vmid) if vmid in guests else recent_rebuild(facts) for vmid in vmids):
+        # An unreachable member has a finding of its own.
+        doubts = compare_with_config(facts).doubts
+        yield from doubt_findings(doubt for doubt in doubts if facts.responding_node(doubt.node))
+
+
+def _has_survived(facts: ClusterFacts, guest: Guest, volume: str, storages: Mapping[str, Storage]) -> bool | None:
+    """Return whether a volume exists on the guest's node; None if that is unknown."""
+    name, pool = volume.partition(":")[0], pool_of(facts, guest.node)
+    if name in storages and is_local_zfs(storages[name]) and pool is not None:
+        return dataset_of(volume, storages) in pool.datasets
+    visible = next((node[HELD_VOLUMES].or_none for node in facts.responding_nodes if node.name == guest.node), None)
+    return volume in visible.by_storage[name] if visible and name in visible.by_storage else None
+
+
+def identity_finding(backup: ChosenBackup, guest: Guest | None) -> Finding | None:
+    """Return a finding if the backup seems to be of another guest. A deleted guest is known by its previous backup."""
+    reference, conf = _reference_config(backup, guest)
+    if guest and guest.type != backup.type:
+        difference = f"it is the backup of a {TYPE_LABELS[backup.type]}, but the guest is a {TYPE_LABELS[guest.type]}"
+    else:
+        difference = _identity_difference(backup.config.conf, conf, reference) if conf else ""
+    if not difference:
+        return None
+    name = conf and (conf.get("name") or conf.get("hostname"))
+    message = f"{backup.volid} may be from another cluster, or from another guest {backup.vmid}: {difference}"
+    evidence = [f"name in the backup: {backup.config.name or 'none'}; name of {reference}: {name or 'none'}"]
+    return BACKUP_OF_OTHER_GUEST.finding(str(backup.vmid), message, evidence)
+
+
+def _reference_config(backup: ChosenBackup, guest: Guest | None) -> tuple[str, GuestConf | None]:
+    """Return what the backup is compared with: its description, and its configuration if that was read."""
+    if guest:
+        return "the guest", guest.conf
+    if backup.at_source:
+        return f"the guest in {backup.site}", GuestConf("", backup.at_source, (), ())
+    return "the previous backup", GuestConf("", backup.earlier, (), ())
+
+
+def _identity_difference(saved: GuestConf, conf: GuestConf, reference: str) -> str:
+    """Return how the *saved* guest differs from *conf*, if at all. The most reliable common property decides."""
+    for (label, actual), (_, wanted) in zip(_identities(saved), _identities(conf), strict=True):
+        if not (actual and wanted):
+            continue
+        if actual & wanted:
+            return ""
+        return f"its {label} is {listed(sorted(actual))}, but that of {reference} is {listed(sorted(wanted))}"
+    return ""
+
+
+def _identities(conf: GuestConf) -> Iterator[tuple[str, frozenset[str]]]:
+    yield "uid", frozenset(filter(None, [guest_uid(conf)]))
+    yield "SMBIOS UUID", frozenset(filter(None, [split_properties(f",{conf.get('smbios1') or ''}")[1].get("uuid")]))
+    cards = " ".join(value for key, value in conf.options if key.startswith("net"))
+    yield "MAC address", frozenset(_MAC.findall(cards.lower()))
+    yield "name", frozenset(filter(None, [conf.get("name") or conf.get("hostname")]))
+
+
+def replica_target_finding(facts: ClusterFacts, vmid: int, node: str) -> Finding | None:
+    """Return a finding if another tool replicates to a volume of the VMID on the target *node*.
+
+    The sender's snapshots are also on the disks that it sends, and on their replicas of Proxmox VE.
+    """
+    pool = pool_of(facts, node)
+    if pool is None or confirmed_owners(facts).or_else({}).get(vmid) == node:
+        return None
+    for dataset in (dataset for name, dataset in zfs_volumes(facts).get(vmid, ()) if name == node):
+        names = [snapshot.name for snapshot in pool.snapshots.get(dataset, ())]
+        sent = [name for name in names if tool_of_snapshot(name) in SENDERS]
+        if sent and not latest_common_snapshot([set(names)]):
+            tool = tool_of_snapshot(sent[-1])
+            message = f"cannot restore guest {vmid}: {tool} replicates to {dataset} on {node}, and would overwrite it"
+            evidence = [f"the replica may be newer than the backup; its last snapshot from {tool} is {sent[-1]}"]
+            return VOLUME_IS_REPLICA.finding(str(vmid), message, evidence, node=node, dataset=dataset, tool=tool)
+    return None
+
+
+def newer_replica_finding(facts: ClusterFacts, backup: ChosenBackup, guest: Guest | None) -> Finding | None:
+    """Return a finding if another node has newer data of the guest than the backup: a replica, or shared disks."""
+    synced, node = _newest_replica(facts, backup.vmid, owner=guest.node if guest else "")
+    if synced <= backup.taken:
+        return _shared_disks_finding(facts, backup, guest) if guest and guest.owner_down else None
+    subject = str(backup.vmid)
+    message = f"the replica of guest {backup.vmid} on {node} is {span(synced - backup.taken)} newer than the backup"
+    if guest is None:
+        return REPLICA_IS_NEWER.finding(subject, message, fix=_COPY_REPLICA_FIX, node=node, lost="")
+    fix = _FAILOVER_FIX if guest.owner_down else ()
+    return REPLICA_IS_NEWER.finding(subject, message, fix=fix, node=node, lost=guest.node)
+
+
+def _newest_replica(facts: ClusterFacts, vmid: int, *, owner: str) -> tuple[int, str]:
+    """Return the time and the node of the guest's newest replica outside its *owner*; the time is 0 without any."""
+    snapshots: dict[str, list[set[str]]] = defaultdict(list)
+    for node, dataset in zfs_volumes(facts).get(vmid, ()):
+        pool = pool_of(facts, node)
+        if node != owner and pool and pool.snapshots.get(dataset):
+            snapshots[node].append({snapshot.name for snapshot in pool.snapshots[dataset]})
+    newest = (0, "")
+    for node, names in snapshots.items():
+        if latest := latest_common_snapshot(names):
+            newest = max(newest, (latest[0], node))
+    return newest
+
+
+def _shared_disks_finding(facts: ClusterFacts, backup: ChosenBackup, guest: Guest) -> Finding | None:
+    """Return a finding if a failover could start the guest of a dead node from its disks on shared storage."""
+    storages = cluster_storages(facts)
+    if guest.conf is None or storages is None:
+        return None
+    needs = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
+    if not needs.shared_disks or needs.disks or needs.node_bound:
+        return None
+    age = span(max(0.0, cluster_time(facts) - backup.taken))
+    message = f"guest {guest.vmid} is on shared storage: a failover loses no data, but the backup is {age} old"
+    return REPLICA_IS_NEWER.finding(str(guest.vmid), message, fix=_FAILOVER_FIX, lost=guest.node)

@@ -1,0 +1,99 @@
+"""Disable the replication to a restored node, and enable each job again if it cannot overwrite any data there."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from pvefleet.core.formatting import listed
+from pvefleet.engine.commands import Command
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import ActionStep, DecisionStep
+from pvefleet.engine.targets import guests_of_jobs
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.features.guests.backup import hold
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.replicas.target_only import target_only_data, unavailable_for_guest
+from pvefleet.model.verdict import MET, Verdict, unmet
+
+COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS, ZFS}
+_TIMEOUT = 30.0
+
+
+def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled: bool) -> Verdict:
+    """Check that *node* shows all these jobs as disabled, or all as enabled."""
+    config = facts.node(node)[REPLICATION_CONFIG].jobs.value
+    others = [job.id for job in config.jobs if job.id in jobs and job.disabled != disabled]
+    state = "enabled" if disabled else "disabled"
+    return unmet(f"replication job {listed(others)} is still {state}") if others else MET
+
+
+def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
+    """Check that a run of *job* would destroy nothing on its target. *facts* must hold COMPARISON_READS."""
+    view, held = replication_view(facts), held_guests(facts).or_none
+    entry = view.jobs_by_id.get(job)
+    if entry is None or held is None:
+        return unmet("the job or the held guests could not be read")
+    vmid, source, target = entry.guest, view.node_of(entry.guest), entry.target
+    if vmid in held or source == target:
+        return unmet(f"guest {vmid} is held, or has moved to {target}")
+    if unavailable := unavailable_for_guest(facts, target, vmid):
+        return unmet(unavailable.explanation)
+    unreplicated = target_only_data(facts, job, source=source, target=target)
+    if unreplicated is None:
+        return unmet(f"the volumes of guest {vmid} could not be compared")
+    return unmet(f"{target} has data of guest {vmid} that {source} lacks") if unreplicated else MET
+
+
+def _stays_disabled(facts: ClusterFacts, *, job: str) -> Verdict:
+    verdict = is_safe_to_enable(facts, job=job)
+    return Verdict(not verdict.met, verdict.why)
+
+
+def disable_step(node: str, jobs: Sequence[str]) -> ActionStep:
+    """Return the step that disables *jobs* through *node*."""
+    return ActionStep(
+        id="disable-jobs",
+        title=f"disable the replication that could overwrite old disks: {listed(jobs)}",
+        reads=frozenset({REPLICATION_CONFIG}),
+        gate=(partial(is_pmxcfs_writable, node=node),),
+        gate_timeout=_TIMEOUT,
+        continues_after_failure=True,
+        act=tuple(Command(node, ("pvesr", "disable", job), _TIMEOUT) for job in jobs),
+        targets=guests_of_jobs(jobs),
+        done=(partial(have_state, node=node, jobs=jobs, disabled=True),),
+        timeout=_TIMEOUT,
+    )
+
+
+def enable_lane(node: str, job: str) -> Lane:
+    """Return the lane that enables *job* through *node*, unless its target has data that the source lacks."""
+    writable, safe = partial(is_pmxcfs_writable, node=node), partial(is_safe_to_enable, job=job)
+    enable = ActionStep(
+        id=f"enable/{job}",
+        title=f"enable replication job {job}",
+        reads=frozenset({REPLICATION_CONFIG}),
+        gate_reads=COMPARISON_READS,
+        allow_cached_facts=True,
+        gate=(writable, safe),
+        gate_timeout=_TIMEOUT,
+        act=(Command(node, ("pvesr", "enable", job), _TIMEOUT),),
+        targets=guests_of_jobs((job,)),
+        done=(partial(have_state, node=node, jobs=(job,), disabled=False),),
+        timeout=_TIMEOUT,
+    )
+    compare = DecisionStep(
+        id=f"compare/{job}",
+        title=f"check that replication job {job} overwrites no data",
+        reads=COMPARISON_READS,
+        gate=(writable,),
+        gate_timeout=_TIMEOUT,
+        skip_if=partial(_stays_disabled, job=job),
+        skips=(enable.id,),
+    )
+    return Lane((compare, enable), final=True)

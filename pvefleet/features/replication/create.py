@@ -1,0 +1,115 @@
+"""``replication.create``: create a job that maintains a replica of a guest on another node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import ClassVar
+
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.jobs import JOB_CANNOT_RUN_NOW
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.lanes import Lane
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Procedure, Traits
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.node_logins import REPLICATION
+from pvefleet.facts.section import Section
+from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
+from pvefleet.features.guests.placement import transfer_fit
+from pvefleet.features.guests.placement.replica_fit import (
+    REPLICA_READS,
+    jobs_with_existing_replica,
+    replica_fit_findings,
+)
+from pvefleet.features.guests.placement.replica_space import usage_lines
+from pvefleet.features.guests.placement.transfer_fit import transfer_findings
+from pvefleet.features.guests.placement.volume_fit import missing_base_volumes
+from pvefleet.features.guests.replicas import jobs as replication_jobs
+from pvefleet.features.guests.replicas.jobs import JobSettings
+from pvefleet.features.guests.steps.copy_estimate import longest_replication
+from pvefleet.features.replication.job_schedule import schedule_findings
+from pvefleet.features.replication.steps import NewJob, create_step
+from pvefleet.model.names import node_names
+from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
+
+
+@dataclass(frozen=True, slots=True)
+class CreateJobPremise:
+    """The node that runs ``pvesr``, and the job to create."""
+
+    through: str
+    job: NewJob
+
+
+@dataclass(frozen=True, slots=True)
+class CreateJob(Procedure[CreateJobPremise]):
+    """Create a replication job."""
+
+    name: ClassVar[str] = "replication.create"
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS | {PLUGIN_SHARING}
+    traits = Traits(status_task="replication.status", next_task="replication.status --watch 10")
+
+    guest: int
+    target: str
+    settings: JobSettings
+
+    @property
+    def summary(self) -> str:
+        return f"replicate guest {self.guest} to {self.target}"
+
+    def advice(self, outcome: Outcome[CreateJobPremise]) -> Iterator[NextStep]:
+        if outcome.applied and not self.settings.disabled:
+            yield remark("The first replication starts within a minute and sends the guest's disks in full")
+
+    def impact(self, premise: CreateJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the usage of the target's pools after the first run, and the duration of a long run."""
+        source = replication_jobs.require_quorate_view(facts).node_of(self.guest)
+        rates = {JobPlace(premise.job.id, source, self.target): self.settings.rate}
+        return *usage_lines(facts, rates), *longest_replication(facts, rates)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield the problems that would make the job fail, and the times of its next runs."""
+        view = replication_jobs.quorate_view(facts)
+        if view is None:
+            return
+        source, job = replication_jobs.owner_of(view, self.guest), self._free_job_id(view)
+        if source != self.target:
+            yield from replica_fit_findings(facts, (JobPlace(job, source, self.target),))
+            yield from transfer_findings(facts, ((source, self.target),), REPLICATION)
+            if obstacle := next(missing_base_volumes(facts, JobPlace(job, source, self.target)), None):
+                yield JOB_CANNOT_RUN_NOW.finding(
+                    job, f"replication job {job} could not run: {obstacle.why}", fix=obstacle.fix
+                )
+        yield from schedule_findings(view, job, source, self.settings.schedule)
+
+    def premise(self, facts: ClusterFacts) -> CreateJobPremise:
+        """Return the new job with a free ID. Refuse if the guest is on the target or is already replicated to it."""
+        view = replication_jobs.require_quorate_view(facts)
+        source = replication_jobs.owner_of(view, self.guest)
+        if view.nodes is not None and self.target not in view.nodes:
+            raise Refused(f"{self.target} is not a cluster node")
+        if source == self.target:
+            raise Refused(f"cannot replicate guest {self.guest} to {self.target}: the guest is on that node")
+        for job in view.jobs:
+            if job.guest == self.guest and effective_target(view, job) == self.target:
+                message = f"job {job.id} already replicates guest {self.guest} to {self.target}"
+                if job.remove_job:
+                    raise Refused(f"{message} and is being removed")
+                hint = pvefleet_step(
+                    "replication.update changes the job. Show its state", f"{PROGRAM} replication.status {self.guest}"
+                )
+                raise Refused(message, hint=hint)
+        pve_name = node_names(facts).in_cluster(self.target)
+        job_id = self._free_job_id(view)
+        copied = bool(jobs_with_existing_replica(facts, [JobPlace(job_id, source, self.target)]))
+        new_job = NewJob(job_id, self.target, pve_name, self.settings, copied)
+        return CreateJobPremise(replication_jobs.pvesr_node(view, self.guest), new_job)
+
+    def lanes(self, premise: CreateJobPremise) -> Iterator[Lane]:
+        yield Lane((create_step(premise.job, through=premise.through),))
+
+    def _free_job_id(self, view: ReplicationView) -> str:
+        return replication_jobs.next_job_id({job.id for job in view.jobs}, self.guest)

@@ -1,0 +1,307 @@
+"""Steps that create, change, disable, enable and remove replication jobs. Each is verified in replication.cfg.
+
+``pvesr`` only writes that file, and works on any quorate node. The scheduler on the guest's node reads the file once a
+minute, and then runs or removes jobs. A run that has already started continues.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import partial
+
+from pvefleet.core.comments import EXISTING, CommentOwner
+from pvefleet.core.formatting import listed
+from pvefleet.engine import expected_findings
+from pvefleet.engine.commands import Command
+from pvefleet.engine.comment_commands import with_comment_change
+from pvefleet.engine.consequences import Consequences
+from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.steps import ActionStep, Revert
+from pvefleet.engine.targets import Access, Target, job_targets
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.section import Section
+from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, enabling_loses_no_data
+from pvefleet.features.guests.replicas import jobs as replication_jobs
+from pvefleet.features.guests.replicas import last_copy
+from pvefleet.features.guests.replicas.jobs import JobSettings
+from pvefleet.model import cluster_health
+from pvefleet.model.replicas.jobs import effective_target
+from pvefleet.model.verdict import MET, Check, Verdict, first_unmet
+
+READS = frozenset({REPLICATION})
+COMMAND_TIMEOUT = 30.0
+"""Timeout of ``pvesr``. It takes a second, and waits up to ten more if another process is writing the file."""
+STEP_TIMEOUT = 20.0
+REMOVAL_TIMEOUT = 900.0
+"""Timeout of a removal. The scheduler removes the job on its next pass, after running the jobs that are due first."""
+
+
+@dataclass(frozen=True, slots=True)
+class NewJob:
+    """A replication job to create.
+
+    Attributes:
+        target: the node that receives the replica, by its name in hosts.toml.
+        pve_name: the Proxmox VE name of that node.
+        copied: whether a replica already existed, in which case an undo must not delete it.
+    """
+
+    id: str
+    target: str
+    pve_name: str
+    settings: JobSettings
+    copied: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class OldJob:
+    """A replication job to remove."""
+
+    id: str
+    disabled: bool = False
+
+
+class RemovalMode(StrEnum):
+    """What happens to the replica when its job is removed."""
+
+    DELETE = "delete"
+    """Delete the replica, and the job's snapshots on both nodes."""
+    KEEP = "keep"
+    """Keep the replica but delete the job's snapshots on the source, so a later job cannot continue incrementally."""
+    FORGET = "forget"
+    """Delete the job from replication.cfg immediately, and change nothing else."""
+
+
+_OPTIONS = {RemovalMode.DELETE: (), RemovalMode.KEEP: ("--keep", "1"), RemovalMode.FORGET: ("--force", "1")}
+_TITLE_SUFFIXES = {
+    RemovalMode.DELETE: " and delete the replica",
+    RemovalMode.KEEP: " and keep the replica",
+    RemovalMode.FORGET: " from replication.cfg without any cleanup",
+}
+_MARKS = {RemovalMode.DELETE: "full", RemovalMode.KEEP: "local"}
+"""The ``remove_job`` values with which replication.cfg marks a job for removal by the scheduler."""
+_ENABLE_MARKED = """\
+mark=$(timeout 10 sed -n "/^local: $1\\$/,/^\\$/s/^[[:space:]]*remove_job //p" /etc/pve/replication.cfg)
+[ "$mark" = "$2" ] || { echo "job $1 is not marked for removal and stays disabled"; exit 1; }
+exec pvesr enable "$1"
+"""
+"""Enables the job $1 if it has the mark $2. A marked job never replicates, but any other job would overwrite data."""
+
+
+def _step(
+    step_id: str,
+    title: str,
+    argv: Sequence[str],
+    done: Check,
+    targets: tuple[Target, ...],
+    *,
+    through: str,
+    gate: tuple[Check, ...] = (),
+    reads: frozenset[Section] = frozenset(),
+    revert: Revert | None = None,
+    expects: tuple[Expected, ...] = (),
+    comments: tuple[str, str] = ("", ""),
+) -> ActionStep:
+    """Return a step that runs one ``pvesr`` command on a quorate node. *argv* starts with the verb and the job.
+
+    *reads* are the sections that *gate* needs. *comments* are those of the job before and after the command.
+    """
+    command = Command(through, ("pvesr", *argv), COMMAND_TIMEOUT)
+    return ActionStep(
+        id=step_id,
+        title=title,
+        reads=READS,
+        gate_reads=reads,
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
+        act=(with_comment_change(command, CommentOwner.JOB, argv[1], *comments),),
+        targets=targets,
+        done=(done,),
+        timeout=STEP_TIMEOUT,
+        expects=expects,
+        revert=revert,
+        atomic=True,
+    )
+
+
+def disable_step(job: str, *, through: str) -> ActionStep:
+    """Return the step that disables a job. Its undo enables the job if that loses no data."""
+    undo = enable_step(job, through=through, gate=(partial(enabling_loses_no_data, job=job),), reads=REPLICA_READS)
+    return _step(
+        f"disable/{job}",
+        f"disable replication job {job}",
+        ("disable", job),
+        partial(replication_jobs.job_is_disabled, job=job),
+        job_targets(job),
+        through=through,
+        expects=expected_findings.disabled_jobs(job, until=""),
+        revert=Revert.on_undo(undo),
+    )
+
+
+def enable_step(
+    job: str,
+    *,
+    through: str,
+    gate: tuple[Check, ...] = (),
+    reads: frozenset[Section] = frozenset(),
+    revert: Revert | None = None,
+) -> ActionStep:
+    """Return the step that enables a job. Its next run makes the target an exact copy of the source.
+
+    *gate* must therefore prove that the target holds no data that is still needed.
+    """
+    enabled = partial(replication_jobs.job_is_enabled, job=job)
+    title = f"enable replication job {job}"
+    return _step(
+        f"enable/{job}",
+        title,
+        ("enable", job),
+        enabled,
+        job_targets(job),
+        through=through,
+        gate=gate,
+        reads=reads,
+        revert=revert,
+    )
+
+
+def create_step(new: NewJob, *, through: str) -> ActionStep:
+    """Return the step that creates a job. Its first run is due immediately and sends all data."""
+    settings = new.settings
+    argv = ["create-local-job", new.id, new.pve_name, "--schedule", settings.schedule]
+    argv += ["--rate", f"{settings.rate:g}"] if settings.rate is not None else []
+    argv += ["--comment", settings.comment] if settings.comment else []
+    argv += ["--disable", "1"] if settings.disabled else []
+    created = partial(replication_jobs.job_has_settings, job=new.id, target=new.target, settings=settings)
+    title, targets = f"create replication job {new.id} to {new.target}", job_targets(new.id, Access.CREATES)
+
+    undo = delete_step((OldJob(new.id),), RemovalMode.KEEP if new.copied else RemovalMode.DELETE, through=through)
+    return _step(f"create/{new.id}", title, argv, created, targets, through=through, revert=Revert.on_undo(undo))
+
+
+def update_step(
+    job: str,
+    target: str,
+    before: JobSettings,
+    after: JobSettings,
+    *,
+    through: str,
+    gate: tuple[Check, ...] = (),
+) -> ActionStep:
+    """Return the step that changes the settings of a job to *target*. Its undo restores the previous settings.
+
+    If the change enables the job, *gate* must prove that the target holds no data that is still needed.
+    """
+    undo_gate = (partial(enabling_loses_no_data, job=job),) if after.disabled and not before.disabled else ()
+    undo = _step(
+        f"restore/{job}",
+        f"restore the previous settings of replication job {job}",
+        ("update", job, *_update_options(after, before)),
+        partial(replication_jobs.job_has_settings, job=job, target=target, settings=before, replaced=after.comment),
+        job_targets(job, Access.DISCARDS, Access.CREATES),
+        through=through,
+        gate=undo_gate,
+        reads=REPLICA_READS if undo_gate else frozenset(),
+        comments=(after.comment, before.comment),
+    )
+    return _step(
+        f"update/{job}",
+        f"update replication job {job}",
+        ("update", job, *_update_options(before, after)),
+        partial(replication_jobs.job_has_settings, job=job, target=target, settings=after),
+        job_targets(job, Access.DISCARDS, Access.CREATES),
+        through=through,
+        gate=gate,
+        reads=REPLICA_READS if gate else frozenset(),
+        comments=(before.comment, after.comment),
+        revert=Revert.on_undo(undo),
+    )
+
+
+def delete_step(
+    jobs: Sequence[OldJob],
+    mode: RemovalMode,
+    *,
+    through: str,
+    step_id: str = "",
+    gate: Sequence[Check] = (),
+    targets: tuple[Target, ...] = (),
+    only_to: str = "",
+    atomic: bool = True,
+) -> ActionStep:
+    """Return the step that marks all *jobs* for removal and then waits for them together.
+
+    *gate* adds checks, and *targets* replaces the jobs as the objects whose identity is checked. With *only_to*,
+    the step is complete as soon as none of the jobs replicates to that node.
+    """
+    act = []
+    for job in jobs:
+        act.append(Command(through, ("pvesr", "delete", job.id, *_OPTIONS[mode]), COMMAND_TIMEOUT))
+        if job.disabled and mode is not RemovalMode.FORGET:
+            act.append(_enable_marked_command(job.id, _MARKS[mode], through))
+    ids = tuple(job.id for job in jobs)
+    gone: Check = partial(replication_jobs.jobs_are_removed, jobs=ids)
+    done: tuple[Check, ...] = (gone,)
+    if mode in _MARKS:
+        done = (
+            partial(replication_jobs.jobs_marked_for_removal, jobs=ids, how=_MARKS[mode]),
+            *(partial(_is_enabled_or_removed, job=job.id) for job in jobs if job.disabled),
+        )
+    if only_to:
+        done = (partial(_passes_or_not_targeted, checks=done, jobs=ids, node=only_to),)
+        gone = partial(_passes_or_not_targeted, checks=(gone,), jobs=ids, node=only_to)
+    last_copy_gate = (partial(last_copy.data_survives_job_removal, jobs=ids),) if mode is RemovalMode.DELETE else ()
+    return ActionStep(
+        id=step_id or f"delete/{ids[0]}",
+        title=f"remove replication {'job' if len(ids) == 1 else 'jobs'} {listed(ids)}{_TITLE_SUFFIXES[mode]}",
+        reads=READS,
+        gate_reads=REPLICA_READS if mode is RemovalMode.DELETE else frozenset(),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *last_copy_gate, *gate),
+        continues_after_failure=True,
+        act=tuple(act),
+        targets=targets or tuple(target for job in ids for target in job_targets(job, Access.DISCARDS)),
+        consequences=Consequences(deletes_replicas=ids) if mode is RemovalMode.DELETE else None,
+        done=done,
+        settled=(gone,),
+        timeout=REMOVAL_TIMEOUT,
+        atomic=atomic,
+    )
+
+
+def _passes_or_not_targeted(
+    facts: ClusterFacts, *, checks: tuple[Check, ...], jobs: Sequence[str], node: str
+) -> Verdict:
+    """Check that *checks* pass, or that none of *jobs* targets *node*."""
+    view = replication_jobs.quorate_view(facts)
+    targets_node = view is None or any(job.id in jobs and effective_target(view, job) == node for job in view.jobs)
+    return first_unmet(checks, facts) if targets_node else MET
+
+
+def _enable_marked_command(job: str, mark: str, through: str) -> Command:
+    """Return the command that enables a job, because schedulers older than April 2025 never remove a disabled job."""
+    argv = ("/bin/sh", "-c", _ENABLE_MARKED, "pvefleet-enable-marked", job, mark)
+    return Command(through, argv, COMMAND_TIMEOUT, note=f"pvesr enable {job}, if the job is marked for removal")
+
+
+def _is_enabled_or_removed(facts: ClusterFacts, *, job: str) -> Verdict:
+    removed = replication_jobs.jobs_are_removed(facts, jobs=(job,))
+    return removed if removed.met else replication_jobs.job_is_enabled(facts, job=job)
+
+
+def _update_options(before: JobSettings, after: JobSettings) -> Iterator[str]:
+    """Yield the ``pvesr update`` options that change *before* into *after*."""
+    if after.schedule != before.schedule:
+        yield from ("--schedule", after.schedule)
+    if after.rate is not None and after.rate != before.rate:
+        yield from ("--rate", f"{after.rate:g}")
+    if after.comment and after.comment != before.comment:
+        yield from (f"--comment={EXISTING}",) if after.comment == EXISTING else ("--comment", after.comment)
+    if after.disabled != before.disabled:
+        yield from ("--disable", str(int(after.disabled)))
+    unset = ["rate"] if before.rate is not None and after.rate is None else []
+    unset += ["comment"] if before.comment and not after.comment else []
+    if unset:
+        yield from ("--delete", ",".join(unset))

@@ -1,0 +1,29 @@
+"""Findings about the cluster itself (nodes, corosync and /etc/pve), regardless of its guests."""
+
+from __future__ import annotations
+
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.membership import Membership
+from pvefleet.model.network.isolation import isolation_findings
+from pvefleet.model.network.links import link_findings, link_rows
+from pvefleet.model.nodes.health import node_findings, pmxcfs_connection_findings
+from pvefleet.model.nodes.unreachable import unreachable_node_findings
+from pvefleet.model.quorum.config_consistency import config_findings
+from pvefleet.model.quorum.qdevice import qdevice_findings
+from pvefleet.model.quorum.state import corosync_findings, quorum_findings
+
+
+def cluster_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:
+    """Return the findings about nodes, corosync and /etc/pve, with causes before their consequences."""
+    return [
+        *isolation_findings(facts),
+        *quorum_findings(facts, members),
+        *unreachable_node_findings(facts, members),
+        *corosync_findings(facts),
+        *qdevice_findings(facts, members),
+        *node_findings(facts),
+        *pmxcfs_connection_findings(facts),
+        *config_findings(facts, members),
+        *link_findings(members, link_rows(facts, members)),
+    ]

@@ -1,0 +1,188 @@
+"""The fields that all cluster reports share: cluster name, node counts, findings and exit code."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import TypedDict
+
+from pvefleet.core.errors import ExitCode, worst_exit
+from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.findings.backups import BACKUP_AGE_UNKNOWN
+from pvefleet.core.findings.config import AUTHKEYS_DIFFER, CONF_COPIES_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER
+from pvefleet.core.findings.guests import STORAGE_SNAPSHOTS_UNREAD
+from pvefleet.core.findings.links import LINK_DOWN
+from pvefleet.core.findings.node import UNREACHABLE_BUT_MEMBER
+from pvefleet.core.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED
+from pvefleet.core.findings.pmxcfs import PMXCFS_HANGS, PMXCFS_NOT_RUNNING
+from pvefleet.core.findings.quorum import (
+    COROSYNC_NOT_RUNNING,
+    EXPECTED_VOTES_SET_MANUALLY,
+    QDEVICE_NOT_CONNECTED,
+    QDEVICE_NOT_RUNNING,
+)
+from pvefleet.core.findings.replication import REPLICATION_STATE_UNKNOWN
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.reporting.saved_copy import for_saved_copy
+from pvefleet.features.reporting.unknown_causes import with_fallback
+from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.advice.cautions import with_caution
+from pvefleet.model.advice.prerequisites import with_prerequisite
+from pvefleet.model.guests.ownership import reported_guests
+from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.nodes.health import invalid_conf_files
+from pvefleet.model.nodes.overload import adjust_for_overload
+from pvefleet.model.nodes.unit_failures import explain_stopped_services
+from pvefleet.model.unread_sources import merge_timeouts, timeout_findings
+
+_SEVERITY_ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
+_UNREAD_STATE = (SOURCE_NOT_RECORDED, BACKUP_AGE_UNKNOWN, REPLICATION_STATE_UNKNOWN, STORAGE_SNAPSHOTS_UNREAD)
+"""Findings that only say that live state was not read. For a saved configuration, one finding replaces them all."""
+
+
+class CommonFields(TypedDict):
+    """The fields of :class:`pvefleet.core.report.ClusterReport`, as keyword arguments for a report."""
+
+    cluster: str
+    taken_at: str
+    here: str
+    nodes_total: int
+    nodes_read: int
+    findings: tuple[Finding, ...]
+    exit_code: ExitCode
+    is_config_only: bool
+    guests_known: bool
+
+
+def common_fields(
+    facts: ClusterFacts,
+    findings: Iterable[Finding],
+    *,
+    nodes_read: int | None = None,
+    unparsable: bool = False,
+    timeouts_reported: bool = False,
+) -> CommonFields:
+    """Return the fields that every report about *facts* has.
+
+    Args:
+        nodes_read: the number of nodes that delivered the report's data; by default, all responding nodes.
+        unparsable: whether some output could not be parsed, although no finding reports that.
+        timeouts_reported: whether *findings* already cover the sources that timed out, as far as the operator requested
+            them.
+    """
+    findings = tuple(findings)
+    findings += () if timeouts_reported else tuple(timeout_findings(facts, findings))
+    complete = with_advice_facts(facts)
+    explained = adjust_for_overload(facts, explain_stopped_services(complete, tuple(merge_timeouts(findings))))
+    diagnosed = with_fallback(complete, [with_prerequisite(complete, finding) for finding in explained])
+    adjusted = [with_caution(complete, finding) for finding in diagnosed]
+    if facts.saved_copy.caveats or (facts.is_config_only and any(found.code in _UNREAD_STATE for found in adjusted)):
+        adjusted = [*(finding for finding in adjusted if finding.code not in _UNREAD_STATE), live_state_finding(facts)]
+    adjusted = [for_saved_copy(facts, finding) for finding in adjusted]
+    ordered = sort_by_severity(_merge_missing_data((*_not_recorded_findings(facts), *in_repair_order(adjusted))))
+    nodes_read = len(facts.responding_nodes) if nodes_read is None else nodes_read
+    codes = {(finding.code, finding.subject) for finding in ordered}
+    unparsable |= any(
+        (CONF_FAILS_RESTART, node.name) in codes and invalid_conf_files(node) for node in facts.responding_nodes
+    )
+    return {
+        "cluster": cluster_name(facts),
+        "taken_at": facts.taken_at,
+        "here": facts.here,
+        # Include the members that hosts.toml does not list.
+        "nodes_total": len({node.name for node in facts.nodes} | {peer.name for peer in membership(facts).peers}),
+        "nodes_read": nodes_read,
+        "findings": ordered,
+        "exit_code": _exit_code(
+            ordered, nodes_read, unparsable or any(finding.code == OUTPUT_UNPARSABLE for finding in ordered)
+        ),
+        "is_config_only": facts.is_config_only,
+        "guests_known": reported_guests(facts).is_read,
+    }
+
+
+def live_state_finding(facts: ClusterFacts) -> Finding:
+    """Return the finding that says what a backup or a copy of /etc/pve cannot show."""
+    unknown = (
+        "quorum, links, services, versions, certificates and the firewall",
+        "which guests and tasks are running",
+        "the disks, storages, memory, CPUs and bridges of the nodes",
+        "whether replicas and backups exist, and how old they are",
+    )
+    message = "only the configuration was checked; the live state is unknown"
+    evidence = [*facts.saved_copy.caveats, *(f"not checked: {subject}" for subject in unknown)]
+    if not reported_guests(facts).is_read:
+        message = "the guests are unknown, because the copy has no nodes directory"
+        evidence.insert(0, "not checked: guests and HA; copy all of /etc/pve with tar or cp -r")
+    return SOURCE_NOT_RECORDED.finding("file", message, evidence)
+
+
+def _not_recorded_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding if the report reads sections that the replayed recording does not contain."""
+    if facts.not_recorded:
+        message = "the recording does not contain all the data that this report needs"
+        yield SOURCE_NOT_RECORDED.finding("file", message, [f"sections not recorded: {', '.join(facts.not_recorded)}"])
+
+
+def _merge_missing_data(findings: Sequence[Finding]) -> Sequence[Finding]:
+    """Merge the findings about data that is missing from a black box or backup into one, and put it last."""
+    missing = [finding for finding in findings if finding.code == SOURCE_NOT_RECORDED]
+    sources = tuple(dict.fromkeys(source for finding in missing for source in finding.evidence))
+    others = [finding for finding in findings if finding.code != SOURCE_NOT_RECORDED]
+    return [*others, *(replace(finding, evidence=sources) for finding in missing[:1])]
+
+
+def sort_by_severity(findings: Iterable[Finding]) -> tuple[Finding, ...]:
+    """Sort the findings by decreasing severity. Findings of equal severity keep their order."""
+    return tuple(sorted(findings, key=lambda finding: _SEVERITY_ORDER[finding.severity]))
+
+
+def cluster_name(facts: ClusterFacts) -> str:
+    """Return the cluster's name from hosts.toml, or else from corosync.conf."""
+    record = newest_corosync_conf(facts)
+    return facts.cluster or (record.conf.cluster_name if record else "") or ""
+
+
+def _exit_code(findings: tuple[Finding, ...], nodes_read: int, unparsable: bool) -> ExitCode:
+    """Return 11 if no node was read, 13 if output could not be parsed, otherwise the code for the worst finding."""
+    severities = {finding.severity for finding in findings}
+    codes = {
+        ExitCode.NO_NODE_READ: nodes_read == 0,
+        ExitCode.NOT_UNDERSTOOD: unparsable,
+        ExitCode.CRITICAL: Severity.CRITICAL in severities,
+        ExitCode.WARNING: Severity.WARNING in severities,
+    }
+    return worst_exit([code for code, applies in codes.items() if applies])
+
+
+def _copies_corosync_files(finding: Finding) -> bool:
+    """Check that the fix copies a file from another node. The reference copy and the SSH keys are in /etc/pve."""
+    return finding.code in (AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER) or any(
+        step.task == "cluster.refresh-node" or "scp " in step.command for step in finding.advice
+    )
+
+
+def _reloads_corosync(finding: Finding) -> bool:
+    """Check that the fix restores expected votes, which needs every node and link, and one corosync.conf."""
+    return finding.code == EXPECTED_VOTES_SET_MANUALLY
+
+
+_BLOCKS: Mapping[str, Callable[[Finding], bool]] = {
+    PMXCFS_NOT_RUNNING: _copies_corosync_files,
+    PMXCFS_HANGS: _copies_corosync_files,
+    CONF_FAILS_RESTART: lambda finding: finding.code == COROSYNC_NOT_RUNNING and not _copies_corosync_files(finding),
+    **dict.fromkeys((UNREACHABLE_BUT_MEMBER, LINK_DOWN, CONF_COPIES_DIFFER), _reloads_corosync),
+    QDEVICE_NOT_RUNNING: lambda finding: finding.code == QDEVICE_NOT_CONNECTED,
+}
+"""For each code, a test of whether the problem keeps the fix of another finding from working."""
+
+
+def in_repair_order(findings: Sequence[Finding]) -> list[Finding]:
+    """Return *findings* with each problem in front of the first finding whose fix it blocks."""
+    ordered = list(findings)
+    # The codes at the top of the table move last, so that they stay in front of the others.
+    for code, blocks in reversed(list(_BLOCKS.items())):
+        if any(finding.code == code for finding in ordered):
+            first = next((index for index, finding in enumerate(ordered) if blocks(finding)), len(ordered))
+            ordered[first:] = sorted(ordered[first:], key=lambda finding: finding.code != code)
+    return ordered

@@ -1,0 +1,113 @@
+"""The fallback for findings without a known cause: name the failing object, and advise more than a repetition.
+
+:attr:`Kind.fails` decides which findings it covers. :mod:`pvefleet.features.status.suspects` adds their suspects.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from shlex import quote
+
+from pvefleet.core.advice import Fix, manual_step, pvefleet_step
+from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.findings.catalogue import kind_by_code
+from pvefleet.core.formatting import selector_for
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.guests.ownership import reported_guests
+
+_REPAIR = manual_step("Repair the fault, or undo the change that caused it")
+_GUESTS = (ObjectKind.VM, ObjectKind.CONTAINER)
+
+
+def with_fallback(facts: ClusterFacts, findings: Sequence[Finding]) -> list[Finding]:
+    """Return *findings* with their failing objects, and one finding for each error. A second call changes nothing."""
+    located = [_with_failure(facts, finding) for finding in findings]
+    return [_with_more_than_a_repetition(finding) for finding in _merge_same_errors(located)]
+
+
+def _with_failure(facts: ClusterFacts, finding: Finding) -> Finding:
+    """Derive the failing object from the subject, unless the check has described it."""
+    if finding.failure is None or finding.failure.nodes:
+        return finding
+    if finding.timed_out or finding.severity is Severity.INFO or not facts.responding_nodes:
+        return replace(finding, failure=None)
+    kind = finding.failure.kind
+    parts = re.split("[/:,]", finding.subject)
+    name, places = "", {*parts, dict(finding.placeholders).get("node", "")}
+    if kind is ObjectKind.VM:
+        guests = reported_guests(facts).or_else({})
+        if vmid := next((vmid for vmid in guests if str(vmid) in parts), None):
+            name, places = str(vmid), {guests[vmid].owner}
+            kind = ObjectKind.CONTAINER if guests[vmid].type == "lxc" else kind
+    elif kind is ObjectKind.SERVICE and finding.affected:
+        name = finding.affected[0]
+    elif kind is ObjectKind.STORAGE and not finding.code.startswith("BKP"):
+        name = finding.subject
+    nodes = [node.name for node in facts.nodes if not places.isdisjoint((node.name, node.pve_name))]
+    nodes = nodes or [node.name for node in facts.responding_nodes]
+    return replace(finding, failure=Failure(kind, name, tuple(nodes), (finding.message, *finding.evidence)))
+
+
+def _merge_same_errors(findings: Sequence[Finding]) -> list[Finding]:
+    groups: dict[object, list[Finding]] = {}
+    for position, finding in enumerate(findings):
+        failure = finding.failure
+        key = (failure.nodes, failure.reason) if failure and failure.reason else position
+        groups.setdefault(key, []).append(finding)
+    return [_merged(group) if len(group) > 1 else group[0] for group in groups.values()]
+
+
+def _merged(group: Sequence[Finding]) -> Finding:
+    """Return the most severe finding of *group*, with the codes and objects of the others as evidence."""
+    first, *others = sorted(group, key=lambda finding: finding.severity is not Severity.CRITICAL)
+    assert first.failure is not None
+    names: dict[str, list[str]] = {}
+    for other in others:
+        names.setdefault(other.code, []).append(other.failure.name if other.failure else other.subject)
+    same = "; ".join(f"{', '.join(dict.fromkeys(objects))} [{code}]" for code, objects in names.items())
+    failures = [finding.failure for finding in group if finding.failure]
+    uses = tuple(failure.name for failure in failures if failure is not first.failure)
+    merged = replace(
+        first,
+        message=f"{first.message}; {len(others)} more with the same error",
+        evidence=(*first.evidence[:1], f"same error: {same}", *first.evidence[1:]),
+        failure=replace(first.failure, uses=(*first.failure.uses, *uses)),
+    )
+    if vmids := [int(failure.name) for failure in failures if failure.kind in _GUESTS and failure is not first.failure]:
+        start = pvefleet_step("Also start the other guests", f"{PROGRAM} guest.start {selector_for(vmids)}")
+        return merged.with_advice((*merged.advice, start))
+    return merged
+
+
+def _with_more_than_a_repetition(finding: Finding) -> Finding:
+    failure = finding.failure
+    if failure is None or not failure.is_lasting or _REPAIR in finding.advice:
+        return finding
+    first = finding.advice[0] if finding.advice else None
+    # A prerequisite or a cause that explains the whole cluster's state has replaced the fix in the meantime.
+    if not (kind_by_code(finding.code).has_generic_fix(finding) or (first and first.command.startswith("systemctl "))):
+        return finding
+    return finding.with_advice((*_investigation(failure), _REPAIR, *finding.advice))
+
+
+def steps_before_a_repetition(finding: Finding) -> Fix:
+    """Return the steps that the fallback has put in front of the fix of *finding*."""
+    if finding.failure is None or _REPAIR not in finding.advice:
+        return ()
+    return (*_investigation(finding.failure), _REPAIR)
+
+
+def _investigation(failure: Failure) -> Fix:
+    """Return the steps that show more than the report. The probes that change nothing have been quoted already."""
+    # A healthy cluster.status does not pay for this import.
+    from pvefleet.features.changes.probes import probes
+
+    node = failure.nodes[0]
+    changes = pvefleet_step(f"Show what has changed on {node}", f"{PROGRAM} cluster.changes {quote(node)}")
+    if failure.kind is ObjectKind.CONTAINER and not failure.reason:
+        return (*(probe.step for probe in probes(failure)), changes)
+    return (changes,)

@@ -1,0 +1,100 @@
+"""The backups that a drill can count on after the loss of a node, and what would hinder their restore.
+
+A saved configuration lists no backups. There, each backup job stands for a backup of unknown age.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+
+from pvefleet.core.storage.types import is_shared
+from pvefleet.facts.backup.backups import BACKUPS, RestorePoint, Verification
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.failover.forecast import start_obstacles
+from pvefleet.features.guests.backup.backups import disks_outside_backup, job_coverage, newest_backups
+from pvefleet.features.guests.placement.fit import Need
+from pvefleet.features.runbooks.drill_providers import StorageLoss
+from pvefleet.model.guests.guest import Guest
+from pvefleet.model.membership import membership
+from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.replicas.volumes import local_disks
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSource:
+    """A storage with a backup of a guest, and the remaining nodes that can read the storage.
+
+    *newest* is None if only a job is known to write there. *problem* says why that job may have saved nothing.
+    """
+
+    storage: str
+    readers: tuple[str, ...]
+    newest: RestorePoint | None = None
+    problem: str = ""
+
+
+def remaining_backups(
+    facts: ClusterFacts, node: str, foreign_storages: Collection[str], loss: StorageLoss
+) -> dict[int, BackupSource]:
+    """Return the best backup by VMID. A backup on a doubtful storage counts only if there is no other."""
+    excluded = loss.lost.union(foreign_storages)
+    if facts.is_config_only:
+        # Neither the backup nor its storage would be known to exist.
+        return _job_targets(facts, node, excluded | loss.doubtful)
+    backups = _listed_backups(facts, node, excluded)
+    if loss.doubtful:
+        backups |= _listed_backups(facts, node, excluded | loss.doubtful)
+    return backups
+
+
+def _listed_backups(facts: ClusterFacts, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
+    newest = newest_backups(facts, excluded_node=node, excluded_storages=excluded)
+    return {
+        vmid: BackupSource(point.storage, tuple(name for name in point.nodes if name != node), point)
+        for vmid, (_, point) in newest.items()
+    }
+
+
+def _job_targets(facts: ClusterFacts, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
+    others = [peer.name for peer in membership(facts).peers if peer.name != node]
+    sources = {}
+    for storage in replication_view(facts).storages.or_else({}).values():
+        readers = tuple(name for name in others if not storage.nodes or name in storage.nodes)
+        if readers and is_shared(storage) and storage.id not in excluded:
+            problem = f"backup storage {storage.id} is disabled" if storage.disabled else ""
+            sources[storage.id] = BackupSource(storage.id, readers, problem=problem)
+    return {
+        vmid: min(used, key=lambda source: (source.problem, source.storage))
+        for vmid, coverage in job_coverage(facts).items()
+        if (used := [sources[job.storage] for job in coverage.active if job.storage in sources])
+    }
+
+
+def why_backups_are_unknown(facts: ClusterFacts, guest: Guest, loss: StorageLoss) -> tuple[str, ...]:
+    """Return why a guest without a remaining backup is not known to be lost; empty if all backups were listed."""
+    if not facts.is_config_only:
+        listings = (node.get(BACKUPS) for node in facts.nodes if node.name != guest.node)
+        is_complete = all(listing and listing.or_none and not listing.value.unread for listing in listings)
+        return () if is_complete else ("some backup storages could not be read",)
+    # A manual backup may exist, or a directory that is copied elsewhere.
+    coverage = job_coverage(facts)[guest.vmid]
+    lost = [f"backup {reason}" for reason in loss.describe({job.storage for job in coverage.active})]
+    no_job = "no backup job saves the guest to shared storage" if coverage.certain else "the backup jobs are unknown"
+    return (*lost, *coverage.problems) or (no_job,)
+
+
+def restore_obstacles(facts: ClusterFacts, guest: Guest, backup: BackupSource) -> Iterator[str]:
+    """Yield what a restore would lack after the loss of the guest's node, judged by its present configuration."""
+    skipped = disks_outside_backup(guest)
+    if skipped:
+        yield f"not in the backup: {', '.join(skipped)}"
+    for disk in local_disks(guest.conf, {}) if guest.conf else ():
+        if disk.name.startswith("/") and disk.key not in skipped:
+            yield f"{disk.key} is a disk of {guest.node} ({disk.name})"
+    if backup.problem:
+        yield backup.problem
+    if backup.newest and backup.newest.verification is Verification.FAILED:
+        yield "the newest backup has failed its verification"
+    # A restore can choose other storages.
+    yield from start_obstacles(facts, guest, backup.readers, Need.STORAGE, Need.KEY)

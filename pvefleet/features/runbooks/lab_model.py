@@ -1,0 +1,177 @@
+"""Model a lab on a cluster: the commands that recreate its node names, links, storages, guests, jobs and HA rules."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from parsers.storage_cfg import Storage
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.errors import Refused
+from pvefleet.core.formatting import count
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.storage.types import is_local_zfs, is_shared
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.ceph import health as ceph_health
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.names import node_names
+from pvefleet.model.nodes.releases import pve_release
+from pvefleet.model.replicas.jobs import effective_target, replication_view
+
+LabRequest = tuple[str, ...]
+"""A request to the lab, such as ``("shell", NODE, TEXT)`` or ``("kill", NODE)``."""
+
+_MAX_LINKS = 2
+_MAX_OSDS = 2
+_DISK = re.compile(r"(?:ide|sata|scsi|virtio|mp)[0-9]+|rootfs")
+_COPIED_OPTIONS = ("onboot", "startup")
+_TEMPLATE = "local:vztmpl/lab.tar.zst"
+_FIXED_DIFFERENCES = (
+    "guests are small and boot immediately, disks are empty, and HA timeouts are a quarter of the real ones",
+    "the lab has its own addresses and host keys, and every node has a BMC",
+)
+# Retry: the scheduler may already be running the job, and the nodes add their host keys to /etc/pve on their own.
+_REPLICATE = "for try in $(seq 60); do pvesr run --id {job} && exit; sleep 1; done; exit 1"
+
+
+@dataclass(frozen=True, slots=True)
+class LabModel:
+    """A lab's start-up *spec*, the *requests* that configure it, and its remaining differences from the cluster."""
+
+    spec: Mapping[str, Any]
+    requests: tuple[LabRequest, ...]
+    differences: tuple[str, ...]
+
+
+def model_lab(facts: ClusterFacts) -> LabModel:
+    """Return a lab that models the cluster with all nodes up. *facts* must have the sections that a runbook reads."""
+    record, replication = newest_corosync_conf(facts), replication_view(facts)
+    if record is None or not replication.storages.is_read:
+        message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
+        raise Refused(message, hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"))
+    names = node_names(facts)
+    pve_names = {peer.name: names.in_cluster(peer.name) for peer in membership(facts).peers}
+    first, links = (
+        next(iter(pve_names.values())),
+        len({link for node in record.conf.nodes for link, _ in node.addresses}),
+    )
+    guests = [
+        guest
+        for guest in guest_inventory(facts).guests
+        if guest.outside is None and guest.node in pve_names and guest.conf
+    ]
+    storages = "".join(_storage_section(storage) for storage in replication.storages.value.values())
+    orders: list[LabRequest] = [("shell", first, "cat >/etc/pve/storage.cfg", storages)]
+    orders += [("qdevice",)] if record.conf.qdevice else []
+    orders += [
+        ("shell", pve_names[guest.node], _create_guest_command(guest, replication.storages.value)) for guest in guests
+    ]
+    owners = {guest.vmid: pve_names[guest.node] for guest in guests}
+    for job in (
+        job for job in replication.jobs if job.guest in owners and effective_target(replication, job) in pve_names
+    ):
+        create = ("pvesr", "create-local-job", job.id, pve_names[effective_target(replication, job)])
+        schedule = ("--schedule", job.schedule) if job.schedule else ()
+        orders += [
+            ("shell", owners[job.guest], text)
+            for text in (shlex.join((*create, *schedule)), _REPLICATE.format(job=job.id))
+        ]
+        orders += [("shell", first, f"pvesr disable {job.id}")] if job.disabled else []
+    ha = build_ha_model(facts)
+    orders += [
+        ("shell", first, f"cat >/etc/pve/ha/{name}.cfg", text)
+        for name, text in _ha_files(ha, pve_names).items()
+        if text
+    ]
+    oldest = min((pve_release(node)[:2] for node in facts.responding_nodes if pve_release(node)), default=(9, 2))
+    pve = "8" if oldest < (9,) else "9.0" if oldest < (9, 2) else "9.2" if oldest < (9, 3) else "9.3"
+    spec = {
+        "nodes": len(pve_names),
+        "names": list(pve_names.values()),
+        "cluster": facts.cluster,
+        "links": min(links, _MAX_LINKS),
+    }
+    differences = [
+        *_FIXED_DIFFERENCES,
+        *([f"the lab has {_MAX_LINKS} corosync links instead of {links}"] if links > _MAX_LINKS else []),
+    ]
+    differences += ["each node has one vote"] if any(node.votes != 1 for node in record.conf.nodes) else []
+    if osds := _osds_per_node(facts):
+        spec["ceph"] = osds
+        differences.append(
+            f"Ceph has {count(osds, 'OSD')} on each node, numbered from 0, monitors on up to three nodes, and one pool;"
+            " guest disks are not stored in Ceph"
+        )
+    return LabModel(spec | {"pve": pve, "guests": 0}, tuple(orders), tuple(differences))
+
+
+def _osds_per_node(facts: ClusterFacts) -> int:
+    """Return the number of OSDs for each node of the lab, or 0 if the cluster has no Ceph."""
+    names = [node.name for node in facts.responding_nodes if ceph_health.runs_ceph_daemons(facts, node.name)]
+    counts = [len(daemons.osds) for name in names if (daemons := ceph_health.ceph_daemons_of(facts, name))]
+    return min(_MAX_OSDS, max(1, *counts)) if counts else 0
+
+
+def _section(head: str, options: Mapping[str, object]) -> str:
+    return "".join((f"{head}\n", *(f"\t{key} {value}\n" for key, value in options.items() if value is not None), "\n"))
+
+
+def _storage_section(storage: Storage) -> str:
+    """Return a storage.cfg section that preserves the storage's name, whether it is shared, and whether it is ZFS."""
+    content = {"content": ",".join(storage.content) or None}
+    if is_local_zfs(storage):
+        return _section(f"zfspool: {storage.id}", {"pool": "rpool/data", "sparse": 1, **content})
+    if is_shared(storage) and {"images", "rootdir"} & set(storage.content):
+        return _section(f"lvm: {storage.id}", {"vgname": storage.id, "shared": 1, "content": "images,rootdir"})
+    path = "/var/lib/vz" if storage.id == "local" else f"/var/lib/storages/{storage.id}"
+    return _section(f"dir: {storage.id}", {"path": path, **content})
+
+
+def _create_guest_command(guest: Guest, storages: Mapping[str, Storage]) -> str:
+    """Return the shell command that creates a guest, and starts it unless it is known to be stopped or a template."""
+    container, options = guest.type == "lxc", guest.conf.options if guest.conf else ()
+    argv = ["pct", "create", str(guest.vmid), _TEMPLATE] if container else ["qm", "create", str(guest.vmid)]
+    argv += ["--memory", "64", *(("--hostname" if container else "--name", guest.name) if guest.name else ())]
+    for key, value in options:
+        storage = value.partition(":")[0]
+        if key in _COPIED_OPTIONS or key == "template":
+            argv += [f"--{key}", value]
+        elif _DISK.fullmatch(key) and storage in storages and "media=cdrom" not in value:
+            argv += [f"--{key}", f"{storage}:1{',replicate=0' if 'replicate=0' in value else ''}"]
+    runs = guest.state is not GuestState.STOPPED and dict(options).get("template") != "1"
+    return shlex.join(argv) + (f" && {argv[0]} start {guest.vmid}" if runs else "")
+
+
+def _ha_files(ha: HaModel, pve_names: Mapping[str, str]) -> dict[str, str]:
+    """Return the HA configuration files by name. A file comes before the files that refer to it."""
+
+    def nodes(listed: Sequence[tuple[str, int | None]]) -> str | None:
+        return (
+            ",".join(pve_names.get(node, node) + ("" if rank is None else f":{rank}") for node, rank in listed) or None
+        )
+
+    def groups() -> Iterator[str]:
+        for group in ha.groups.value.values():
+            flags = {"restricted": int(group.restricted), "nofailback": int(group.nofailback)}
+            yield _section(f"group: {group.name}", {"nodes": nodes(group.nodes), **flags})
+
+    def rules() -> Iterator[str]:
+        for rule in (rule for rule in ha.rules.value if not rule.disabled):
+            options = {"resources": ",".join(rule.resources), "nodes": nodes(rule.nodes), "affinity": rule.affinity}
+            yield _section(f"{rule.type}: {rule.id}", {**options, "strict": 1 if rule.strict else None})
+
+    def resources() -> Iterator[str]:
+        for resource in ha.resources.value.values():
+            failback = None if resource.failback is None else int(resource.failback)
+            yield _section(
+                f"{resource.type}: {resource.vmid}",
+                {"state": resource.state, "group": resource.group, "failback": failback},
+            )
+
+    return {"groups": "".join(groups()), "rules": "".join(rules()), "resources": "".join(resources())}

@@ -1,0 +1,247 @@
+"""Which sources a runbook's template values depend on, and which of those sources did not answer.
+
+A value whose source failed is empty or false, and a template would silently omit the steps that depend on it. A node
+that is offline is not such a failure: most runbooks are about one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import fields, is_dataclass
+from typing import Any
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.kind import Kind
+from pvefleet.core.findings.runbooks import RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
+from pvefleet.facts.backup.backups import BACKUPS
+from pvefleet.facts.backup.takeovers import TAKEOVERS
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.owed_starts import OWED_STARTS
+from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.observation import NOT_KEPT, ProblemKind, Seen
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.storage.ceph import CEPH
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.features.runbooks.runbook import ParameterKind, Runbook
+from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.membership import membership, newest_corosync_conf
+
+_Failure = tuple[str, str]
+"""A node's name, and a message that says what could not be read on that node."""
+_Failures = Callable[[ClusterFacts], Iterable[_Failure]]
+
+_JINJA = re.compile(r"\{\{.*?\}\}|\{%.*?%\}", re.DOTALL)
+_NAME = re.compile(r"""(\bjob\.|[."'])?\b([a-z_]+)""")
+_NO_ANSWER = (ProblemKind.TIMED_OUT, ProblemKind.NOT_READ)
+
+
+def unread_findings(runbook: Runbook, given: Collection[str], facts: ClusterFacts) -> tuple[Finding, ...]:
+    """Return a finding for each failed source that the runbook depends on. *given* are the parameters that are set."""
+    used = _used_names(runbook, given)
+    findings: dict[_Failure, Finding] = {}
+    for kind, failures, names in _DEPENDENCIES:
+        if facts.responding_nodes and not used.isdisjoint(names.split()):
+            for node, text in failures(facts):
+                findings.setdefault((node, text), kind.finding(node, text))
+    return tuple(findings.values())
+
+
+def timeout_findings(facts: ClusterFacts) -> tuple[Finding, ...]:
+    """Return a finding for every source that timed out. Any of them may hide the finding that sets a parameter."""
+    failures = (
+        failure for node in facts.responding_nodes for failure in _failed(node, _observations(node), _NO_ANSWER[:1])
+    )
+    return tuple(RUNBOOK_SOURCE_UNREAD.finding(node, text) for node, text in dict.fromkeys(failures))
+
+
+def placement_failures(facts: ClusterFacts) -> Iterator[_Failure]:
+    """Yield the failed sources that decide whether a node can take a guest."""
+    members = membership(facts)
+    for node in facts.nodes:
+        if not node.responded:
+            if node.error and members.seen_by(node.name):
+                yield node.name, f"{node.name} is a cluster member but could not be read: {node.error.message}"
+            continue
+        yield from _failed(node, (node.quorum, node.pmxcfs, node.guests_owned, node.version), _NO_ANSWER)
+        if node.is_known_quorate:
+            pools = (node[ZFS].datasets, node[ZFS].snapshots) if node.has(ZFS) else ()
+            room = (node[ROOM].machinery, node[ROOM].storages, node[ROOM].mappings) if node.has(ROOM) else ()
+            yield from _failed(node, (*pools, *room))
+            yield from _failed(node, _observations(node.get(ZFS), node.get(ROOM)), _NO_ANSWER)
+
+
+def _used_names(runbook: Runbook, given: Collection[str]) -> set[str]:
+    """Return the names in the runbook's expressions. An attribute has a leading dot, also in ``selectattr("x")``."""
+    templates = [runbook.title, runbook.then, *runbook.intro, *runbook.prerequisites]
+    templates += [parameter.default for parameter in runbook.parameters if parameter.name not in given]
+    expressions = [runbook.clusters.text, *(expression.text for _, expression in runbook.values)]
+    for step in runbook.steps:
+        templates += [step.title, step.ask, step.human, step.pvefleet, step.native, *step.prose, *step.conditions]
+        templates += [step.expect, step.otherwise]
+        expressions += [step.each.text, *(piece.text for piece in step.conditions if "`" not in piece.text)]
+    expressions += [code for piece in templates for code in _JINJA.findall(piece.text)]
+    # The target of a job comes from replication.cfg. Only the target of a guest depends on free capacity.
+    names = {
+        f".{name}" if prefix else name
+        for code in expressions
+        for prefix, name in _NAME.findall(code)
+        if prefix + name != "job.target"
+    }
+    lists = {ParameterKind.GUEST: "guests", ParameterKind.RESTORABLE_GUEST: "guests", ParameterKind.JOB: "jobs"}
+    return {"nodes", *names, *(lists[parameter.kind] for parameter in runbook.parameters if parameter.kind in lists)}
+
+
+def _observations(*records: Any) -> Iterator[Seen[Any]]:
+    for record in records:
+        if isinstance(record, Seen):
+            yield record
+        elif is_dataclass(record):
+            yield from _observations(*(getattr(record, field.name) for field in fields(record)))
+
+
+def _failed(
+    node: NodeFacts, observations: Iterable[Seen[Any] | None], kinds: Collection[ProblemKind] = ()
+) -> Iterator[_Failure]:
+    """Yield the failures among *observations*, or only those of *kinds*.
+
+    A source that does not exist on the node has answered. A black box never holds some sources; the page says so.
+    """
+    for seen in observations:
+        problem = seen.problem if seen else None
+        if seen is None or problem is None or problem.kind is ProblemKind.ABSENT or NOT_KEPT in problem.message:
+            continue
+        if not kinds or problem.kind in kinds:
+            source = "" if seen.source in problem.message else f"{seen.source}: "
+            yield node.name, f"{node.name}: {source}{problem.message}"
+
+
+def _on_every_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
+    """Return the failures of a source that each node has to provide for itself."""
+    return lambda facts: (failure for node in facts.responding_nodes for failure in _failed(node, (source(node),)))
+
+
+def _on_any_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
+    """Return the failures of a file in /etc/pve. One copy from the main partition is enough."""
+
+    def failures(facts: ClusterFacts) -> Iterable[_Failure]:
+        main = membership(facts).main
+        nodes = [node for node in facts.responding_nodes if main is None or node.name in main.viewers]
+        if any((seen := source(node)) and seen.problem is None for node in nodes):
+            return ()
+        return [failure for node in nodes for failure in _failed(node, (source(node),))][:1]
+
+    return failures
+
+
+def _ha_file(name: str) -> _Failures:
+    def source(node: NodeFacts) -> Seen[Any] | None:
+        files = node[HA].files if node.has(HA) else None
+        return getattr(files.value, name) if files and files.or_none else files
+
+    return _on_any_node(source)
+
+
+def _quorum_states(facts: ClusterFacts) -> Iterator[_Failure]:
+    for node in facts.responding_nodes:
+        yield from _failed(node, (node.quorum,), _NO_ANSWER)
+
+
+def _membership(facts: ClusterFacts) -> Iterable[_Failure]:
+    return () if membership(facts).partitions else _quorum_states(facts)
+
+
+def _corosync_conf(facts: ClusterFacts) -> Iterator[_Failure]:
+    if newest_corosync_conf(facts) is None:
+        for node in facts.responding_nodes:
+            yield from _failed(node, (node.conf_cluster_file, node.conf_running_file))
+
+
+def _single_configs(facts: ClusterFacts) -> Iterator[_Failure]:
+    for guest in guest_inventory(facts).guests:
+        if guest.conf is None and guest.problem:
+            yield guest.node, f"cannot read the configuration of guest {guest.vmid}: {guest.problem}"
+
+
+def _guest_states(facts: ClusterFacts) -> Iterator[_Failure]:
+    guests = guest_inventory(facts).guests
+    owners = {guest.node for guest in guests if guest.state is GuestState.UNKNOWN and not guest.owner_down}
+    for node in facts.nodes:
+        if node.name in owners:
+            yield from _failed(node, (node[GUESTS].listed, node[GUESTS].processes))
+
+
+def _ceph_in_use(facts: ClusterFacts) -> Iterable[_Failure]:
+    daemons = (node[CEPH].daemons.or_none for node in facts.responding_nodes if node.has(CEPH))
+    return () if any(node_daemons and node_daemons.osds for node_daemons in daemons) else _ceph_daemons(facts)
+
+
+def _ceph_tree(facts: ClusterFacts) -> Iterable[_Failure]:
+    """Only the CRUSH map has the OSDs of an offline node. Without monitor quorum, a finding reports the silence."""
+    queried = [(node, node[CEPH]) for node in facts.responding_nodes if node.has(CEPH) and node[CEPH].status]
+    if any(ceph.hosts and ceph.hosts.is_read for _, ceph in queried):
+        return ()
+    # Without /etc/pve, Ceph is not queried at all.
+    unexplained = (
+        (node, ceph.hosts)
+        for node, ceph in queried
+        if ceph.status and (ceph.status.or_none or ceph.status.kind is ProblemKind.SKIPPED)
+    )
+    return [failure for node, hosts in unexplained for failure in _failed(node, (hosts,))][:1]
+
+
+def _backups(facts: ClusterFacts) -> Iterator[_Failure]:
+    for node in facts.responding_nodes:
+        yield from _failed(node, (node.get(BACKUPS),))
+        for storage in node[BACKUPS].value.unread if node[BACKUPS].or_none else ():
+            yield node.name, f"cannot list the backups on storage {storage} from {node.name}"
+
+
+def _job_states(facts: ClusterFacts) -> Iterator[_Failure]:
+    for node in facts.responding_nodes:
+        if node.has(REPLICATION):
+            yield from _failed(node, (node[REPLICATION].states, node[REPLICATION].held))
+
+
+_ceph_daemons = _on_every_node(lambda node: node[CEPH].daemons if node.has(CEPH) else None)
+_PLACED = ".target .refuge .destinations .unreplicated .failing_back"
+_CONFIGURED = (
+    f".onboot .startup_rank .shutdown_timeout .datasets .parents .storage .unsaved .half_snapshots .lock .stopped "
+    f".taken_over {_PLACED}"
+)
+_HA = f".ha .failback .ha_group {_PLACED}"
+_REPLICATED = f"jobs .jobs .displaced .rescued {_PLACED}"
+_REQUIRED, _OPTIONAL = RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
+
+_DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
+    (_REQUIRED, _on_any_node(lambda node: node.guests_owned), f"guests .guests .taken_over {_REPLICATED}"),
+    (_REQUIRED, _on_any_node(lambda node: node[GUEST_CONFIGS].files if node.has(GUEST_CONFIGS) else None), _CONFIGURED),
+    (_REQUIRED, _on_any_node(lambda node: node[REPLICATION].storages if node.has(REPLICATION) else None), _CONFIGURED),
+    (_REQUIRED, _on_any_node(lambda node: node[REPLICATION].jobs if node.has(REPLICATION) else None), _REPLICATED),
+    (_REQUIRED, _ha_file("resources"), _HA),
+    (_REQUIRED, _ha_file("groups"), ".failback .ha_group .failing_back .ha_rules"),
+    (_REQUIRED, _ha_file("rules"), ".failing_back .ha_rules"),
+    (_REQUIRED, _on_any_node(lambda node: node.get(TAKEOVERS)), ".taken_over"),
+    (_REQUIRED, _on_any_node(lambda node: node.get(HELD_GUESTS)), ".taken_over"),
+    (_REQUIRED, _ceph_in_use, "ceph"),
+    (_OPTIONAL, _membership, "nodes"),
+    (_OPTIONAL, _quorum_states, ".quorate .side"),
+    (_OPTIONAL, _corosync_conf, "links votes qdevice .links .votes .address .ssh .link_options"),
+    (_OPTIONAL, _single_configs, _CONFIGURED),
+    (_OPTIONAL, placement_failures, _PLACED),
+    (_OPTIONAL, _ha_file("rules"), ".refuge"),
+    (_OPTIONAL, _guest_states, ".taken_over .running .stopped .was_running"),
+    (_OPTIONAL, _job_states, ".displaced .rescued .unreplicated .failing_back"),
+    (_OPTIONAL, _on_any_node(lambda node: node.get(OWED_STARTS)), ".rescue_stage .failed_over"),
+    (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
+    (_OPTIONAL, _ceph_tree, ".osds ceph_without"),
+    (_OPTIONAL, _on_every_node(lambda node: node[ZFS].datasets if node.has(ZFS) else None), ".volumes"),
+    (_OPTIONAL, _backups, ".backup .backup_node"),
+    (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback .failing_back"),
+)
+"""The finding, the function that lists failed sources, and the template values that depend on those sources."""

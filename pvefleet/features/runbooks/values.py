@@ -1,0 +1,459 @@
+"""The cluster as runbook templates see it. The names that docs/writing-runbooks.md lists are a stable interface."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cache, partial
+from typing import Any
+
+from pvefleet.core.inventory import NodeEntry
+from pvefleet.core.storage.types import type_of
+from pvefleet.facts.backup.archive_configs import excluded_disks
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.features.failover.decide import decide_default_failover
+from pvefleet.features.failover.decision import Relocated
+from pvefleet.features.guests.needs import needs_from_config
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.features.guests.rescue import moved_guests
+from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startup_of
+from pvefleet.features.guests.steps import import_commands
+from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.features.reporting.fields import cluster_name
+from pvefleet.features.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_storage, zfs_volumes
+from pvefleet.features.runbooks.ha_predictions import predict_ha_guests
+from pvefleet.features.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node
+from pvefleet.features.runbooks.unread_sources import placement_failures
+from pvefleet.model.ceph import health as ceph_health
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.nodes.black_box import last_seen_guests
+from pvefleet.model.nodes.releases import pve_release
+from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.unreplicated import (
+    displaced_guests,
+    endangered_by_rejoin,
+    failback_enabled,
+    failback_group,
+)
+
+
+@dataclass(eq=False, repr=False)
+class NodeValue:
+    """A node. It renders as its name in hosts.toml, or as *pve*, its Proxmox VE name, in a native command."""
+
+    name: str
+    pve: str
+    login: str = ""
+    links: Mapping[int, str] = field(default_factory=dict)
+    bmc: str = ""
+    votes: int = 1
+    answers: bool = False
+    osds: tuple[int, ...] = ()
+    monitors: tuple[str, ...] = ()
+    """The IDs of the node's Ceph monitors; empty if the node does not respond."""
+    others: list[NodeValue] = field(default_factory=list)
+    """The other nodes: quorate nodes first, then responding nodes."""
+    guests: list[GuestValue] = field(default_factory=list)
+    jobs: list[JobValue] = field(default_factory=list)
+    """The replication jobs whose target is this node."""
+    displaced: list[GuestValue] = field(default_factory=list)
+    """The guests that HA or a failover has already moved away from this offline node, using their replicas."""
+    rescued: list[GuestValue] = field(default_factory=list)
+    """The guests that have left this node in a rescue and have not failed back, including those on shared storage."""
+    ha_rules: list[HaRuleValue] = field(default_factory=list)
+    quorate: bool = False
+    """True if the node responds and reports quorum."""
+    standalone: bool = False
+    """True if hosts.toml lists only this node, and no corosync.conf was found."""
+    _partition: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        return self.name
+
+    @property
+    def peer(self) -> NodeValue:
+        """The best other node to run commands on, or this node if it is the only one."""
+        return self.others[0] if self.others else self
+
+    @property
+    def missing(self) -> list[NodeValue]:
+        """The other nodes that do not respond. If all respond, all of them: a printout assumes this node is alone."""
+        return [node for node in self.others if not node.answers] or self.others
+
+    @property
+    def side(self) -> list[NodeValue]:
+        """This node and the others in its partition. Without a split, only this node: a printout assumes that."""
+        return [self, *(node for node in self.others if node.name in self._partition)]
+
+    @property
+    def unreplicated(self) -> list[GuestValue]:
+        """The guests that leave unreplicated data on this node when they fail over, including the displaced guests."""
+        return [*(guest for guest in self.guests if guest.jobs and (guest.ha or guest.target)), *self.displaced]
+
+    @property
+    def failing_back(self) -> list[GuestValue]:
+        """The guests whose HA failback would overwrite unreplicated data on this node, their own or a partner's."""
+        affected = (partner for guest in self.unreplicated for partner in guest.together)
+        return [guest for guest in dict.fromkeys(affected) if guest.failback]
+
+    @property
+    def imports(self) -> ImportsValue:
+        """The imports that this node may leave behind on other nodes when it fails."""
+        return ImportsValue(tuple(guest.id for guest in (*self.guests, *self.displaced)))
+
+    @property
+    def destinations(self) -> list[NodeValue]:
+        """The nodes to which this node's guests are replicated or would migrate."""
+        targets = [node for guest in self.guests for node in (guest.refuge, *(job.target for job in guest.jobs))]
+        return [node for node in self.others if node in targets]
+
+    @property
+    def address(self) -> str:
+        """The address at which the other nodes reach this node."""
+        return next(iter(self.links.values()), self.pve)
+
+    @property
+    def ssh(self) -> tuple[str, ...]:
+        """The ssh command with which another node logs in to this node, as Proxmox VE itself does."""
+        known = f"UserKnownHostsFile=/etc/pve/nodes/{self.pve}/ssh_known_hosts"
+        return ("ssh", "-o", "BatchMode=yes", "-o", f"HostKeyAlias={self.pve}", "-o", known, f"root@{self.address}")
+
+    @property
+    def link_options(self) -> tuple[str, ...]:
+        """The node's corosync addresses as options for ``pvecm add``."""
+        return tuple(word for link, address in self.links.items() for word in (f"--link{link}", address))
+
+
+@dataclass(eq=False, repr=False)
+class GuestValue:
+    """A guest. It renders as its VMID."""
+
+    id: str
+    node: NodeValue
+    container: bool = False
+    name: str = ""
+    running: bool = False
+    onboot: bool = False
+    ha: bool = False
+    stopped: bool = False
+    """True if its node or the black box shows that the guest was not running, or if it is held or hibernated."""
+    was_running: bool = False
+    """True if the guest's node or the black box shows that the guest was running. If neither knows, ``onboot``."""
+    rescue_stage: str = ""
+    """For a guest in the ``rescued`` list of a node: moved, running, back or saved, as in ``rescue.Stage``."""
+    failed_over: bool = False
+    """True if ``guest.failover`` has rescued the guest, so that its former node was confirmed down."""
+    failback: bool = False
+    startup_rank: tuple[bool, int] = (True, 0)
+    """A sort key for the startup order, in which guests without an order come last."""
+    shutdown_timeout: int = DEFAULT_SHUTDOWN_TIMEOUT
+    ha_group: str = ""
+    exists: bool = True
+    """False for a guest that has a backup but no configuration. Its type and HA state are unknown."""
+    volumes: list[VolumeValue] = field(default_factory=list)
+    """The guest's ZFS volumes and replicas on all responding nodes, whether or not its configuration uses them."""
+    lock: str = ""
+    storage: str = ""
+    datasets: tuple[str, ...] = ()
+    unsaved: tuple[str, ...] = ()
+    """The options of the disks and mount points that backups leave out."""
+    half_snapshots: tuple[str, ...] = ()
+    backup: str = ""
+    backup_node: str = ""
+    jobs: list[JobValue] = field(default_factory=list)
+    together: list[GuestValue] = field(default_factory=list)
+    """The HA guests that always move with this guest, including the guest itself."""
+    _failover: Callable[[], str] = str
+    _by_ha: Callable[[], str] = str
+
+    def __str__(self) -> str:
+        return self.id
+
+    @property
+    def cli(self) -> str:
+        """The Proxmox VE program that manages the guest."""
+        return "pct" if self.container else "qm"
+
+    @property
+    def sid(self) -> str:
+        """The guest's HA resource ID."""
+        return f"{'ct' if self.container else 'vm'}:{self.id}"
+
+    @property
+    def file(self) -> str:
+        """The path of the guest's configuration, relative to a node's directory in /etc/pve/nodes."""
+        return f"{'lxc' if self.container else 'qemu-server'}/{self.id}.conf"
+
+    @property
+    def imports(self) -> ImportsValue:
+        """The imports into the guest's volumes."""
+        return ImportsValue((self.id,))
+
+    @property
+    def parents(self) -> tuple[str, ...]:
+        """The root datasets of the guest's ZFS storages. A listing that lacks one says nothing about its volumes."""
+        return tuple(dict.fromkeys(dataset.rsplit("/", 1)[0] for dataset in self.datasets))
+
+    @property
+    def migration(self) -> tuple[str, ...]:
+        """The options that migrate the guest while it is running."""
+        return ("--restart",) if self.container else ("--online", "--with-local-disks")
+
+    @property
+    def target(self) -> NodeValue | None:
+        """The node to which ``guest.failover`` would move the guest; None if it would not move the guest."""
+        return next((node for node in self.node.others if node.name == self._failover()), None)
+
+    @property
+    def refuge(self) -> NodeValue:
+        """The best migration target: the node that HA rules select, else a node with a replica, else any node."""
+        allowed = [node for node in self.node.others if self.ha and node.name == self._by_ha()]
+        return (*allowed, *(job.target for job in self.jobs), self.node.peer)[0]
+
+
+@dataclass(eq=False, repr=False)
+class JobValue:
+    """A replication job. It renders as its ID."""
+
+    id: str
+    guest: GuestValue
+    target: NodeValue
+    schedule: str = "*/15"
+    enabled: bool = True
+
+    def __str__(self) -> str:
+        return self.id
+
+
+@dataclass(eq=False, repr=False)
+class VolumeValue:
+    """A guest's ZFS volume on one node. It renders as its dataset."""
+
+    node: NodeValue
+    parent: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.parent}/{self.name}"
+
+
+def pool_failures(node: NodeFacts) -> tuple[Seen[Any], ...]:
+    """Return the ZFS sources of *node* that failed. A node without ZFS has no failures: it has no replicas."""
+    sources = (node[ZFS].datasets, node[ZFS].snapshots) if node.has(ZFS) else ()
+    return tuple(source for source in sources if source.problem and source.problem.kind is not ProblemKind.ABSENT)
+
+
+def nodes_with_unread_pools(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the names of the nodes whose replicas are unknown."""
+    return tuple(node.name for node in facts.nodes if not node.has(ZFS) or pool_failures(node))
+
+
+def unread_config_files(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the files in /etc/pve that no node provided, and without which template values are wrongly empty."""
+    replication, ha = replication_view(facts), build_ha_model(facts)
+    shared = {
+        "storage.cfg": replication.storages.or_none,
+        "replication.cfg": replication.file,
+        "ha/resources.cfg": ha.resources.or_none,
+    }
+    guests = (guest for guest in guest_inventory(facts).guests if guest.outside is None)
+    files = shared | {f"{guest.vmid}.conf": guest.conf for guest in guests}
+    return tuple(name for name, read in files.items() if read is None)
+
+
+def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[str, object]:
+    """Return the template values. They come from the facts where available, and otherwise from hosts.toml."""
+    members, record = membership(facts), newest_corosync_conf(facts)
+    nodes = {entry.name: _node(facts, entry) for entry in entries}
+    by_partition = [name for partition in members.partitions for name in partition.viewers]
+    ranked = sorted(nodes.values(), key=lambda node: ([*by_partition, node.name].index(node.name), not node.answers))
+    for node in nodes.values():
+        node.others = [other for other in ranked if other is not node]
+    guests = _guests(facts, nodes)
+    replication = replication_view(facts)
+    jobs = [
+        JobValue(job.id, guests[job.guest], nodes[target], job.schedule or "*/15", not job.disabled)
+        for job in replication.jobs
+        if job.guest in guests and (target := effective_target(replication, job)) in nodes
+    ]
+    for job in jobs:
+        job.guest.jobs.append(job)
+        job.target.jobs.append(job)
+    absent = (node for node in facts.nodes if not node.responded or node.name in endangered_by_rejoin(facts))
+    for offline in (node for node in absent if node.name in nodes):
+        vmids = (guest.job.guest for guest in displaced_guests(facts, offline.name) if not guest.new_job)
+        nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
+    for moved in moved_guests(facts):
+        if moved.home in nodes and moved.vmid in guests:
+            rescued = guests[moved.vmid]
+            rescued.rescue_stage, rescued.failed_over = moved.stage.name.lower(), moved.by_failover
+            nodes[moved.home].rescued.append(rescued)
+    _add_ha_rules(facts, nodes, guests)
+    deleted = {vmid: _deleted_guest(facts, nodes, vmid) for vmid in deleted_vmids(facts)}
+    for vmid, guest in (guests | deleted).items():
+        guest.backup_node, guest.backup = backup_to_restore(facts, vmid, guest.node.name)
+        volumes = zfs_volumes(facts).get(vmid, ())
+        guest.volumes = [VolumeValue(nodes[node], parent, name) for node, parent, name in volumes if node in nodes]
+    releases = [version[:2] for node in facts.responding_nodes if (version := pve_release(node))]
+    return {
+        "cluster": cluster_name(facts),
+        "nodes": list(nodes.values()),
+        "through": ranked[0],
+        "guests": list(guests.values()),
+        "deleted_guests": list(deleted.values()),
+        "jobs": jobs,
+        "other_sites": [],
+        "all_imports": ALL_IMPORTS,
+        "other_storages": [
+            name for name, storage in replication.storages.or_else({}).items() if not type_of(storage).is_share
+        ],
+        "links": sorted({link for node in nodes.values() for link in node.links}),
+        "qdevice": (record.conf.qdevice.host or "") if record and record.conf.qdevice else "",
+        "ceph": any(node.osds for node in nodes.values()),
+        "release": min(releases, default=(0, 0)),
+        "votes": sum(node.votes for node in nodes.values()),
+    }
+
+
+def _deleted_guest(facts: ClusterFacts, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
+    """Return a guest without a configuration. Its replication jobs may still exist."""
+    jobs = [job for job in replication_view(facts).jobs_of(vmid) if job.target in nodes]
+    last_nodes = (*(job.source or "" for job in jobs), backup_to_restore(facts, vmid, "")[0], *nodes)
+    guest = GuestValue(str(vmid), next(nodes[name] for name in last_nodes if name in nodes), exists=False)
+    guest.jobs = [JobValue(job.id, guest, nodes[job.target], job.schedule or "*/15", not job.disabled) for job in jobs]
+    return guest
+
+
+def _add_ha_rules(facts: ClusterFacts, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
+    ha, pve_names = build_ha_model(facts), {name: node.pve for name, node in nodes.items()}
+    for node in nodes.values():
+        node.ha_rules = list(rules_using_node(ha, node.name, pve_names))
+    managed = {guest.sid: guest for guest in guests.values() if guest.ha}
+    together = kept_together(ha)
+    for sid, guest in managed.items():
+        guest.together = [managed[other] for other in sorted(together.get(sid, {sid})) if other in managed]
+
+
+def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
+    peer, daemons = membership(facts).by_name(entry.name), ceph_health.ceph_daemons_of(facts, entry.name)
+    members = membership(facts)
+    partition = next((partition for partition in members.partitions if entry.name in partition.viewers), None)
+    return NodeValue(
+        name=entry.name,
+        pve=entry.pve_name,
+        login=f"{entry.user}@{entry.endpoint}" if entry.endpoint.host else "",
+        links=dict(peer.addresses if peer else entry.links),
+        bmc=str(entry.bmc.endpoint) if entry.bmc else "",
+        votes=peer.votes if peer else 1,
+        answers=any(node.name == entry.name for node in facts.responding_nodes),
+        osds=tuple(sorted(osd for osd, host in ceph_health.osd_hosts(facts).items() if host == entry.name)),
+        monitors=daemons.monitors if daemons else (),
+        quorate=partition is not None and partition.quorate,
+        standalone=len(facts.nodes) == 1 and not members.peers,
+        _partition=tuple(map(members.name_of, partition.members)) if partition and members.partitions[1:] else (),
+    )
+
+
+def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
+    @cache
+    def going(node: str) -> Mapping[int, Relocated]:
+        return {guest.vmid: guest for guest in decide_default_failover(facts, node).going}
+
+    def failover(guest: Guest) -> str:
+        if moved := going(guest.node).get(guest.vmid):
+            return moved.target
+        # A node that was not fully read may still take the guest: assume a replica on the target of every job.
+        value = values[guest.vmid]
+        likely = [job.target for job in value.jobs if job.enabled] if value.datasets else value.node.others
+        usable = (node.name for node in likely if node.name in uncertain and (value.datasets or node.name in failed))
+        return "" if value.ha or guest.vmid not in movable else next(usable, "")
+
+    movable: set[int] = set()
+    failed = {node for node, _ in placement_failures(facts)}
+    uncertain = failed | {name for name in nodes_with_unread_pools(facts) if name in nodes and nodes[name].answers}
+
+    predictions = cache(partial(predict_ha_guests, facts))
+
+    def by_ha(guest: Guest) -> str:
+        # A drain leaves a stopped guest in place, but a recovery also selects a node for it.
+        prediction = predictions(guest.node, drained=guest.state is not GuestState.STOPPED).get(guest.vmid)
+        return (prediction.target or "") if prediction else ""
+
+    ha = build_ha_model(facts)
+    resources = ha.resources.or_else({})
+    remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
+    storages = replication_view(facts).storages.or_else({})
+    held = held_guests(facts).or_else({})
+    values: dict[int, GuestValue] = {}
+    for guest in (guest for guest in guest_inventory(facts).guests if guest.node in nodes and guest.outside is None):
+        resource, conf = resources.get(sid_of(guest)), guest.conf
+        last = remembered.get(guest.node, {}).get(guest.vmid)
+        group = failback_group(ha, resource) if resource else None
+        value = GuestValue(
+            id=str(guest.vmid),
+            node=nodes[guest.node],
+            container=guest.type == "lxc",
+            name=guest.name or "",
+            running=guest.state is GuestState.RUNNING,
+            ha=resource is not None and resource.state != "ignored",
+            stopped=guest.state is GuestState.STOPPED or (last is not None and not last.was_running),
+            failback=resource is not None and failback_enabled(ha, resource),
+            ha_group=group.name if group else "",
+            lock=guest.lock or "",
+            _failover=partial(failover, guest),
+            _by_ha=partial(by_ha, guest),
+        )
+        if conf is not None:
+            guest_needs = needs_from_config(guest.vmid, guest.type, conf, storages)
+            value.onboot, value.datasets = guest_needs.onboot, tuple(disk.dataset for disk in guest_needs.disks)
+            is_kept_off = guest.vmid in held or guest_needs.lock == "suspended"
+            value.stopped |= guest_needs.template or (is_kept_off and not (value.running or value.onboot))
+            startup = startup_of(conf)
+            value.startup_rank = start_rank(startup.order)
+            value.shutdown_timeout = startup.shutdown_timeout
+            value.was_running = not value.stopped and (value.running or last is not None or value.onboot)
+            if not guest_needs.node_bound:
+                movable.add(guest.vmid)
+            value.half_snapshots = tuple(snapshot.name for snapshot in conf.snapshots if snapshot.snapstate)
+            value.storage, value.unsaved = disk_storage(conf, storages), excluded_disks(guest.type, conf)
+        value.node.guests.append(value)
+        values[guest.vmid] = value
+    return values
+
+
+@dataclass(frozen=True, slots=True)
+class ImportsValue:
+    """The imports of some guests. It renders as the ``pgrep -f`` pattern of all their processes."""
+
+    _vmids: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"^{import_commands.any_process_pattern(self._vmids)}"
+
+    @property
+    def for_xargs(self) -> ImportsValue:
+        """The imports of the guest whose VMID ``xargs -I %`` inserts. Guests may move after a page is printed."""
+        return ImportsValue(("%",))
+
+    @property
+    def pause_pvesm(self) -> tuple[str, ...]:
+        """The command that pauses ``pvesm import``. It exits with 1 if there is none."""
+        return import_commands.kill_command(import_commands.import_pattern(self._vmids), "STOP")
+
+    @property
+    def kill_pvesm(self) -> tuple[str, ...]:
+        """The command that kills ``pvesm import``. It comes last."""
+        return import_commands.kill_command(import_commands.import_pattern(self._vmids))
+
+    @property
+    def kill_zfs(self) -> tuple[str, ...]:
+        """The command that kills ``zfs recv``. It triggers the rollback unless :attr:`pause_pvesm` has succeeded."""
+        return import_commands.kill_command(import_commands.receive_pattern(self._vmids))
+
+
+ALL_IMPORTS = ImportsValue(("[0-9]+",))

@@ -1,0 +1,21 @@
+"""``snapshot.unlock``: remove a lock that a task left behind. ``guest.unlock`` also removes other locks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar
+
+from pvefleet.facts.base import QUORUM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.section import Section
+from pvefleet.features.guests.steps.guest_lanes import READS
+from pvefleet.features.guests.unlock import RemoveLock
+
+
+@dataclass(frozen=True, slots=True)
+class UnlockGuest(RemoveLock):
+    """Remove a lock that a known kind of task left behind."""
+
+    name: ClassVar[str] = "snapshot.unlock"
+    any_lock: ClassVar[bool] = False
+    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, *READS})

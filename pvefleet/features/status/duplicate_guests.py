@@ -1,0 +1,45 @@
+"""The guests that ``cluster.status`` finds running on several nodes, without reading their configurations.
+
+A migrating guest runs on two nodes, and a poll can miss a migration task that has just ended. A second instance is
+therefore only a suspect until a second poll shows the same.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.model.guests.inventory import RunningTasks, running_tasks
+from pvefleet.model.guests.ownership import reported_owner
+from pvefleet.model.membership import membership
+from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
+
+Duplicate = tuple[int, tuple[str, ...]]
+"""A VMID, and the nodes on which that guest runs."""
+
+
+def suspected_duplicates(facts: ClusterFacts) -> frozenset[Duplicate]:
+    """Return the guests that run on several nodes of the cluster, although none of those nodes has a task for them."""
+    running = defaultdict(list)
+    for node in facts.responding_nodes:
+        if processes := node[GUESTS].processes.or_none:
+            for vmid in processes.with_process:
+                running[vmid].append(node.name)
+    several = {vmid: names for vmid, names in running.items() if len(names) > 1}
+    if not several or not membership(facts).peers:
+        return frozenset()
+    tasks = RunningTasks({node.name: running_tasks(node) for node in facts.responding_nodes})
+    members = tasks.read_nodes.difference(hosts_outside_cluster(facts))
+    instances = ((vmid, tuple(name for name in names if name in members)) for vmid, names in several.items())
+    return frozenset((vmid, names) for vmid, names in instances if len(names) > 1 and vmid not in tasks.vmids)
+
+
+def duplicate_findings(facts: ClusterFacts, duplicates: Iterable[Duplicate]) -> Iterator[Finding]:
+    """Yield a finding for each of the *duplicates*. The main partition's guest list names the owner."""
+    from pvefleet.features.guests.findings import running_twice_finding
+
+    for vmid, nodes in sorted(duplicates):
+        yield running_twice_finding(facts, vmid, nodes, reported_owner(facts, vmid))

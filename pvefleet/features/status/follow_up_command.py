@@ -1,0 +1,88 @@
+"""``cluster.status`` after its first poll. Slow sources are read only if a finding depends on them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from pvefleet.cli.fleet import Fleet
+from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.findings.guests import IMPORT_PENDING
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.room import STORAGE_STATES
+from pvefleet.facts.section import Section
+from pvefleet.features.diagnosis.host_health.hung_mounts import has_blocked_storage, needs_storage_query
+from pvefleet.features.diagnosis.host_health.services import is_status_daemon_running
+from pvefleet.features.diagnosis.sources.silent_tasks import SILENT_TASKS
+from pvefleet.features.guests.backup import standby
+from pvefleet.features.guests.replicas.lost_disks import may_have_lost_disks
+from pvefleet.features.guests.steps.pending_imports import endangered_guest_findings
+from pvefleet.features.status.duplicate_guests import duplicate_findings, suspected_duplicates
+from pvefleet.features.status.other_sites import linked_sites, other_site_findings, standby_findings
+from pvefleet.features.status.report import StatusReport
+from pvefleet.features.status.reports import status_report, urgent_storage_findings
+from pvefleet.features.status.sections import STATUS_SECTIONS
+from pvefleet.features.status.stale_locks import suspected_locks, without_new_locks
+from pvefleet.features.status.suspects_command import with_suspects
+from pvefleet.model.advice.advice_facts import only_for_advice
+from pvefleet.model.replicas.jobs import replication_view
+
+
+def complete_status(fleet: Fleet, facts: ClusterFacts, standbys: tuple[ClusterFacts, ...] = ()) -> StatusReport:
+    """Return the report for the *facts* of the first poll. Poll again if a suspected fault must be confirmed."""
+    for_storage = _storage_sections(facts)
+    # There may be thousands of configurations, so they are read only if a finding depends on them.
+    configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(replication_view(facts)) else []
+    # A poll is not atomic: it can see a migration's last import together with the guest's arrival.
+    confirm_import = any(finding.code == IMPORT_PENDING for finding in endangered_guest_findings(facts))
+    locks, duplicates = suspected_locks(facts), suspected_duplicates(facts)
+    # A recording holds a single poll, so it is made once the sections are known.
+    if configs or confirm_import or locks or duplicates or fleet.record:
+        facts = fleet.facts(*STATUS_SECTIONS, *configs, *for_storage)
+        # A source that timed out in the first poll may suggest a storage fault only now.
+        if STORAGE_STATES not in for_storage and STORAGE_STATES in (needed := _storage_sections(facts)):
+            for_storage = needed
+            facts = replace(fleet, record=None).facts(*STATUS_SECTIONS, *for_storage)
+    facts = without_new_locks(facts, locks)
+    confirmed = list(duplicate_findings(facts, duplicates & suspected_duplicates(facts))) if duplicates else []
+    confirmed += _other_site_findings(fleet, facts, standbys)
+    if not for_storage:
+        report = status_report(facts, rpo_seconds=fleet.policy.rpo_seconds, confirmed=confirmed)
+        return with_suspects(fleet, facts, report)
+    # The configurations only name the guests at risk. Advice about replication would distract from the fault.
+    usual = only_for_advice(facts, *for_storage)
+    if may_have_lost_disks(replication_view(usual)):
+        usual = only_for_advice(facts, STORAGE_STATES, SILENT_TASKS)
+    report = status_report(usual, rpo_seconds=fleet.policy.rpo_seconds, storage_facts=facts, confirmed=confirmed)
+    return with_suspects(fleet, facts, report)
+
+
+def _other_site_findings(fleet: Fleet, facts: ClusterFacts, standbys: tuple[ClusterFacts, ...]) -> Iterator[Finding]:
+    """Yield the findings about other sites. The configurations are read only if a guest may exist at two sites."""
+    yield from standby_findings(facts, fleet.standby_names, standbys)
+    sites = linked_sites(facts)
+    if not (fleet.nodes and facts.responding_nodes and (sites or fleet.standby_names)):
+        return
+    from pvefleet.cli import other_clusters
+
+    facts = other_clusters.with_standbys(fleet, facts, standbys)
+    if not (sites or standby.standby_pairs(facts)):
+        yield from standby.unread_findings(facts, as_note=True)
+        return
+    own = replace(fleet, record=None).facts(*other_clusters.SECTIONS)
+    unread = set(sites).difference(other.cluster for other in standbys)
+    own = replace(own, other_clusters=other_clusters.read_other_clusters(fleet, sorted(unread)))
+    yield from other_site_findings(other_clusters.with_standbys(fleet, own, standbys))
+
+
+def _storage_sections(facts: ClusterFacts) -> list[Section]:
+    """Return the sections that confirm a storage fault or show its effects; none for a healthy cluster."""
+    nodes = facts.responding_nodes
+    is_suspected = any(is_status_daemon_running(node) and needs_storage_query(facts, node) for node in nodes)
+    # pvesm status can take 25 s, which must not delay the report of an emergency.
+    if is_suspected and not any(finding.severity is Severity.CRITICAL for finding in status_report(facts).findings):
+        return [GUEST_CONFIGS, STORAGE_STATES, SILENT_TASKS]
+    if any(map(has_blocked_storage, nodes)):
+        return [GUEST_CONFIGS, SILENT_TASKS]
+    return [GUEST_CONFIGS] if urgent_storage_findings(facts) else []

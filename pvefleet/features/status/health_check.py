@@ -1,0 +1,37 @@
+"""A check of ``cluster.check``: a function that yields findings, and the sections that it reads."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any
+
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import ParsedSection, Section
+from pvefleet.model.unread_sources import findings_until_unread
+
+
+@dataclass(frozen=True, slots=True)
+class HealthCheck:
+    """One check. ``cluster.check`` requests the sections of all its checks.
+
+    Attributes:
+        find: yields the findings. If it needs an unread source, that becomes a finding. It raises
+            SectionNotRequested if it reads a section that no check declares.
+        reads: the sections that *find* reads with ``node[SECTION]``.
+        optional: the sections that *find* uses if they are present, as with ``node.get(SECTION)``.
+        area: the first three letters of its finding codes. ``--only AREA`` then keeps the failures of the sources in
+            *reads*, so that the area is not reported as OK without them.
+    """
+
+    find: Callable[[ClusterFacts], Iterable[Finding]]
+    reads: tuple[ParsedSection[Any], ...] = ()
+    optional: tuple[Section, ...] = ()
+    area: str = ""
+
+    def run(self, facts: ClusterFacts) -> Iterable[Finding]:
+        """Return the findings; none if the caller chose to collect *facts* without a section in *reads*."""
+        if not all(node.sections.issuperset(self.reads) for node in facts.nodes):
+            return ()
+        return findings_until_unread(self.find, facts)

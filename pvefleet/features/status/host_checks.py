@@ -1,0 +1,198 @@
+"""Checks that only ``cluster.check`` runs: keys, name resolution, services, links, and logins without pmxcfs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import fields
+from ipaddress import ip_address
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.config import CONF_FAILS_RESTART
+from pvefleet.core.findings.health import (
+    COROSYNC_VERSIONS_DIFFER,
+    HA_SERVICES_STOPPED,
+    HOSTNAME_RESOLVES_WRONG,
+    LOGINS_DEPEND_ON_PMXCFS,
+    NAME_RESOLVES_DIFFERENTLY,
+    NTP_NOT_SYNCHRONIZED,
+    SERVICE_DOWN,
+)
+from pvefleet.core.findings.links import LINK_FLAPPED, LINK_HIGH_LATENCY, LINK_LOW_MTU, RETRANSMITS
+from pvefleet.core.formatting import count
+from pvefleet.core.versions import node_with_oldest_version
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.host.health import HEALTH, HealthFacts
+from pvefleet.features.corosync.change_checks import corosync_versions
+from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.membership import Membership, in_no_cluster
+from pvefleet.model.network.links import count_link_flaps
+from pvefleet.model.nodes import health as node_health
+from pvefleet.model.nodes.health import invalid_conf_files
+from pvefleet.model.nodes.ssh_trust import host_key_findings
+from pvefleet.model.quorum.authkeys import authkey_findings
+
+_SLOW_US = 5000
+_SMALL_MTU = 469
+"""The MTU that knet uses until path MTU discovery has finished."""
+_INSIDE_PVE = (".ssh/", "/root/.ssh/", "%h/.ssh/")
+_HA = frozenset({"pve-ha-crm", "pve-ha-lrm"})
+
+
+def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+    """Yield the health problems of each node, and the differences between the nodes."""
+    yield from _differences(facts, membership)
+    off = _stopped_ha_units(facts)
+    if off:
+        subject = facts.cluster or facts.here or "cluster"
+        evidence = [f"{unit} is inactive on {name}" for name, units in off.items() for unit in sorted(units)]
+        message = "the HA services are stopped, and no HA resources are configured"
+        yield HA_SERVICES_STOPPED.finding(subject, message, evidence, nodes=",".join(off))
+    for node in facts.responding_nodes:
+        health = node.get(HEALTH)
+        if health is None:
+            continue
+        yield from _configuration(node, health)
+        yield from _own_name(node, health)
+        yield from _services(node, health, off.get(node.name, frozenset()))
+        yield from _links(facts, node, health, membership)
+        yield from _logins(node, health)
+        yield from host_key_findings(node)
+        if health.synchronised.or_none is False:
+            yield NTP_NOT_SYNCHRONIZED.finding(node.name, f"the clock on {node.name} is not synchronized by NTP")
+
+
+def _differences(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+    subject = facts.cluster or facts.here or "cluster"
+    by_node = corosync_versions(facts)
+    if len(set(by_node.values())) > 1:
+        evidence = [f"{name} {version}" for name, version in by_node.items()]
+        message = "the nodes run different versions of corosync"
+        yield COROSYNC_VERSIONS_DIFFER.finding(subject, message, evidence, node=node_with_oldest_version(by_node))
+    keys = {n.name: n[HEALTH].authkey.value for n in facts.responding_nodes if n[HEALTH].authkey.or_none}
+    yield from authkey_findings(subject, keys)
+    yield from _name_resolution_findings(facts, membership)
+
+
+def _name_resolution_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+    """Yield a finding for each node name that resolves to different addresses.
+
+    The installer puts only the node's own name into /etc/hosts, and nodes connect to each other by address. Another
+    node's name therefore has to resolve only if corosync.conf uses it as a link address.
+    """
+    link_addresses = {address for peer in membership.peers for _, address in peer.addresses}
+    seen: dict[str, dict[frozenset[str], list[str]]] = {}
+    for node in facts.responding_nodes:
+        for resolved in node[HEALTH].names.or_else(()):
+            if not resolved.addresses and resolved.name not in link_addresses:
+                continue
+            answers = frozenset(address for address in resolved.addresses if not _loopback(address))
+            if not answers and resolved.name == node.pve_name:
+                continue  # _own_name reports that a node cannot resolve itself.
+            seen.setdefault(resolved.name, {}).setdefault(answers, []).append(node.name)
+    for name, views in seen.items():
+        if len(views) > 1:
+            evidence = [
+                f"resolves to {', '.join(sorted(ips)) or 'no address'} on {', '.join(nodes)}"
+                for ips, nodes in views.items()
+            ]
+            message = f"{name} does not resolve to the same address on all nodes"
+            asked = ",".join(node.name for node in facts.responding_nodes if node.has(HEALTH))
+            yield NAME_RESOLVES_DIFFERENTLY.finding(name, message, evidence, nodes=asked)
+
+
+def _own_name(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
+    names = health.names.or_none
+    if not names:
+        return
+    own = names[0]
+    if not own.addresses:
+        yield HOSTNAME_RESOLVES_WRONG.finding(node.name, f"{node.name} cannot resolve its own hostname {own.name}")
+    elif any(_loopback(address) for address in own.addresses):
+        message = f"{node.name} resolves its own hostname {own.name} to a loopback address"
+        yield HOSTNAME_RESOLVES_WRONG.finding(node.name, message, [", ".join(own.addresses)])
+
+
+def _loopback(address: str) -> bool:
+    try:
+        return ip_address(address.partition("%")[0]).is_loopback
+    except ValueError:
+        return False
+
+
+def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
+    verdict = health.conf_test.or_none
+    # A file that cannot be parsed has the same finding, with the line.
+    if (
+        verdict
+        and not verdict.valid
+        and not in_no_cluster(node)
+        and node.conf_running_file not in invalid_conf_files(node)
+    ):
+        message = f"corosync.conf on {node.name} is invalid, so corosync would fail to restart"
+        yield CONF_FAILS_RESTART.finding(node.name, message, [verdict.error])
+
+
+def _stopped_ha_units(facts: ClusterFacts) -> Mapping[str, Collection[str]]:
+    """Return the cleanly stopped HA units of each node, but only if it is known that there are no HA resources."""
+    view = build_ha_model(facts)
+    if not view.resources.is_read or view.manager is None or view.has_resources:
+        return {}
+    stopped = {
+        node.name: _HA & {unit for unit, state in node[HEALTH].units.or_else(()) if state == "inactive"}
+        for node in facts.responding_nodes
+        if node.has(HEALTH)
+    }
+    return {name: units for name, units in stopped.items() if units}
+
+
+def _services(node: NodeFacts, health: HealthFacts, off: Collection[str]) -> Iterator[Finding]:
+    for unit, state in health.units.or_else(()):
+        pmxcfs_down = unit == "pve-cluster" and node.pmxcfs.is_read and not node.pmxcfs.value.mounted
+        # A stopped corosync has its own finding, and so does an unmounted pmxcfs.
+        if state != "active" and unit != "corosync" and unit not in off and not pmxcfs_down:
+            message = f"service {unit} is {state} on {node.name}"
+            yield SERVICE_DOWN.finding(node.name, message, affected=(unit,), unit=unit)
+
+
+def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership: Membership) -> Iterator[Finding]:
+    trouble = health.trouble.or_none
+    if trouble is not None:
+        for (peer, link), times in sorted(count_link_flaps(facts, node, trouble, membership).items()):
+            name = membership.name_of(peer)
+            often = "once" if times == 1 else f"{times} times"
+            message = f"corosync link {link} from {node.name} to {name} went down {often} in the last hour"
+            yield LINK_FLAPPED.finding(f"{node.name}-{name}/link{link}", message, nodes=f"{node.name},{name}")
+        if trouble.retransmits:
+            message = f"corosync on {node.name} logged {count(trouble.retransmits, 'retransmit')} in the last hour"
+            yield RETRANSMITS.finding(node.name, message)
+    for stats in health.knet.or_else(()):
+        if not stats.connected or (node.quorum.or_none and stats.nodeid == node.quorum.value.nodeid):
+            continue
+        name = membership.name_of(stats.nodeid)
+        subject = f"{node.name}-{name}/link{stats.link}"
+        path = f"corosync link {stats.link} from {node.name} to {name}"
+        if stats.latency_ave > _SLOW_US:
+            message = f"{path} has an average latency of {stats.latency_ave / 1000:.1f} ms"
+            yield LINK_HIGH_LATENCY.finding(subject, message, [f"maximum latency: {stats.latency_max / 1000:.1f} ms"])
+        if stats.mtu <= _SMALL_MTU:
+            yield LINK_LOW_MTU.finding(subject, f"{path} has an MTU of only {stats.mtu} bytes")
+
+
+def _logins(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
+    files = health.key_files.or_none
+    if files is not None and (not files or files[0].startswith(_INSIDE_PVE)):
+        evidence = [f"sshd AuthorizedKeysFile: {', '.join(files) or 'none'}"]
+        yield LOGINS_DEPEND_ON_PMXCFS.finding(node.name, f"SSH key login to {node.name} depends on pmxcfs", evidence)
+
+
+def unread_health_findings(node: NodeFacts) -> Iterator[Finding]:
+    """Yield a finding for each health source that could not be read, unless a finding about its daemon covers it."""
+    health = node.get(HEALTH)
+    if health is None:
+        return
+    daemons = {health.knet.source} if node.quorum.problem else set()
+    if in_no_cluster(node):
+        daemons |= {health.authkey.source, health.conf_test.source}
+    observations = [getattr(health, field.name) for field in fields(health)]
+    observations += [node.host_key_known] if node.host_key_known else []
+    yield from node_health.unread_source_findings(node, observations, daemons)

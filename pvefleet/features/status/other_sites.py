@@ -1,0 +1,155 @@
+"""What ``cluster.status`` reports about guests that also exist in another cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from pvefleet.core.advice import pvefleet_step, remark
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.kind import Kind
+from pvefleet.core.findings.standby import (
+    GUESTS_RUN_AT_NO_SITE,
+    GUESTS_TAKEN_OVER,
+    HELD_FOR_OTHER_SITE,
+    HELD_GUESTS_RUN,
+    SITE_NOT_CHECKED,
+    STANDBY_CAN_TAKE_OVER,
+)
+from pvefleet.core.formatting import listed, selector_for
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.features.guests.backup import other_site, standby
+from pvefleet.features.guests.backup.other_site import SiteGuest, SiteGuests, SiteLink
+from pvefleet.features.guests.backup.standby import InstancePair
+from pvefleet.features.guests.owed import held_guests
+from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.guests.ownership import reported_guests
+from pvefleet.model.nodes.unreachable import has_answered_login, is_unpinned
+from pvefleet.model.runs.last_shutdown import is_start_pending
+
+_MESSAGES = {
+    GUESTS_RUN_AT_NO_SITE: "held here, and not known to run on {site}: {guests}",
+    GUESTS_TAKEN_OVER: "taken over from {site}: {guests}",
+    HELD_FOR_OTHER_SITE: "held for {site}: {guests}",
+    HELD_GUESTS_RUN: "running in spite of the hold for {site}, and in no backup job: {guests}",
+}
+_AFTER_TAKEOVER = (
+    remark("Keep {subject} off the network, because it would start its outdated instances of these guests"),
+    remark("The runbook site-lost restores guests that are still missing, and site-return brings {subject} back"),
+    pvefleet_step("Check the guests on {standby}", "pvefleet -H @{standby} cluster.status"),
+)
+
+
+def linked_sites(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the clusters that existing guests are held for, or may have been taken over from."""
+    existing = reported_guests(facts).or_else({})
+    sources = {vmid: record.source for vmid, record in other_site.takeover_records(facts).or_else({}).items()}
+    holds = {vmid: guest.site for vmid, guest in held_guests(facts).or_else({}).items() if guest.site}
+    return tuple(sorted({site for vmid, site in (*sources.items(), *holds.items()) if vmid in existing}))
+
+
+def is_silent(facts: ClusterFacts) -> bool:
+    """Check that no node of the cluster has answered a login."""
+    return not any(map(has_answered_login, facts.nodes))
+
+
+def standby_findings(
+    facts: ClusterFacts, standbys: Iterable[str], standby_facts: Iterable[ClusterFacts] = ()
+) -> Iterator[Finding]:
+    """Yield a finding for each of a silent cluster's *standbys*. After a takeover, only for those that took over."""
+    if not is_silent(facts):
+        return
+    taken_over = {site.cluster: vmids for site in standby_facts if (vmids := taken_over_guests(site, facts.cluster))}
+    for name in taken_over or standbys:
+        if name in taken_over:
+            guests = format_vmids(taken_over[name])
+            message = f"no node of {facts.cluster} responds; its standby {name} has taken over {guests}"
+            yield STANDBY_CAN_TAKE_OVER.finding(facts.cluster, message, fix=_AFTER_TAKEOVER, standby=name)
+        else:
+            message = f"no node of {facts.cluster} responds; its standby is {name}"
+            yield STANDBY_CAN_TAKE_OVER.finding(facts.cluster, message, standby=name)
+
+
+def taken_over_guests(site: ClusterFacts, source: str) -> list[int]:
+    """Return the guests that *site* has restored from *source*, without those that are stopped and held for it.
+
+    A held guest was restored in advance or has been returned, so its data may be older than the newest backup.
+    """
+    guests = SiteGuests(site).by_vmid.values()
+    restored = (guest for guest in guests if guest.takeover and guest.takeover.source == source)
+    return sorted(guest.vmid for guest in restored if guest.running_on or not guest.held_for)
+
+
+def other_site_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the state of the guests that exist at two sites. *facts* must hold their configurations and those sites."""
+    own = SiteGuests(facts).by_vmid
+    by_site: dict[str, dict[SiteGuest, SiteLink]] = {}
+    for guest in guest_inventory(facts).guests:
+        if guest.vmid in own and (link := other_site.link_of(facts, guest)):
+            by_site.setdefault(link.site, {})[own[guest.vmid]] = link
+    unlinked = [
+        pair
+        for pair in standby.second_instances(facts)
+        if pair.original.identity and pair.original not in by_site.get(pair.standby.cluster, ())
+    ]
+    yield from _unlinked_findings(facts, unlinked)
+    for site, links in by_site.items():
+        yield from _site_findings(facts, site, links)
+    yield from (finding for finding in standby.unread_findings(facts, as_note=True) if finding.subject not in by_site)
+
+
+def _unlinked_findings(facts: ClusterFacts, pairs: Sequence[InstancePair]) -> Iterator[Finding]:
+    """Yield the findings about originals that nothing in this cluster keeps from starting."""
+    twice, newer = [], []
+    for pair in pairs:
+        # A pending cluster.start may start a guest that has neither onboot nor HA.
+        if pair.copy.is_active and (pair.original.is_active or is_start_pending(facts)):
+            twice.append(pair)
+        elif pair.copy_is_newer and pair.outdated is not pair.copy:
+            newer.append(pair)
+    yield from standby.both_sites_findings(facts, twice)
+    yield from standby.newer_copy_findings(newer)
+
+
+def _site_findings(facts: ClusterFacts, site: str, links: dict[SiteGuest, SiteLink]) -> Iterator[Finding]:
+    active = {
+        guest: [other for other in other_site.counterparts(facts, link) if other.is_active]
+        for guest, link in links.items()
+    }
+    if other_facts := other_site.site_facts(facts, site):
+        twice = ((guest, other) for guest, others in active.items() if guest.is_active for other in others)
+        yield from standby.both_sites_findings(
+            facts, (standby.pair_of(facts, guest, other_facts, other) for guest, other in twice)
+        )
+    state, problem = _site_state(facts, site)
+    if problem and any(guest.is_active for guest in links):
+        yield SITE_NOT_CHECKED.finding(site, f"it is unknown whether {site} also runs the guests: {problem}")
+    groups: dict[Kind, list[int]] = {}
+    for guest in links:
+        groups.setdefault(_kind(guest, is_active_there=bool(active[guest])), []).append(guest.vmid)
+    for kind, vmids in groups.items():
+        message = _MESSAGES[kind].format(site=site, guests=format_vmids(vmids))
+        yield kind.finding(site, message, [state], affected=vmids, guests=selector_for(vmids), here=facts.cluster)
+
+
+def _kind(guest: SiteGuest, *, is_active_there: bool) -> Kind:
+    if not guest.held_for:
+        return GUESTS_TAKEN_OVER
+    if is_active_there:
+        return HELD_FOR_OTHER_SITE
+    if guest.running_on:
+        return HELD_GUESTS_RUN
+    return GUESTS_RUN_AT_NO_SITE if guest.should_run else HELD_FOR_OTHER_SITE
+
+
+def _site_state(facts: ClusterFacts, site: str) -> tuple[str, str]:
+    """Return a line about the other cluster, and why its guests are unknown although it is not silent."""
+    other = other_site.site_facts(facts, site)
+    if other is None:
+        return f"{site} was not checked, because it is not in hosts.toml", ""
+    if all(map(is_unpinned, other.nodes)):
+        return f"{site} was not checked, because its host keys are not pinned; run cluster.trust when it is back", ""
+    unread = [node.name for node in other.nodes if not node.responded and has_answered_login(node)]
+    problem = f"{listed(unread)} answered, but could not be read" if unread else other_site.site_problem(facts, site)
+    silent = [node.name for node in other.nodes if not has_answered_login(node)]
+    return f"no response from {listed(silent)}" if silent else f"all nodes of {site} respond", problem

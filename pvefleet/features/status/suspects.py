@@ -1,0 +1,107 @@
+"""Add the suspects of each failure to the evidence of its finding."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.finding import Finding
+from pvefleet.core.native_errors import first_specific_error
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.pve.node_logins import NODE_LOGINS
+from pvefleet.facts.pve.ssh_journal import SSH_JOURNAL
+from pvefleet.features.changes.describe import describe
+from pvefleet.features.changes.differences import Change, Difference, node_states
+from pvefleet.features.changes.probes import suspect_lines
+from pvefleet.features.changes.sources.section import CHANGES
+from pvefleet.features.changes.suspects import possible_repair, suspects
+from pvefleet.features.reporting.unknown_causes import steps_before_a_repetition
+
+_MAX_FAILURES, _MAX_SIBLINGS = 8, 3
+_STORAGE_OR_BRIDGE = re.compile(r"(?:^|[,=])([A-Za-z][\w.-]*):[^,]*-\d+-|\bbridge=([^,]+)")
+_PATH = re.compile(r"(?:^|:)(/\S+|snippets/[^,\s]+)")
+"""A hook or a bind mount."""
+
+
+def searched_failures(facts: ClusterFacts, findings: Sequence[Finding]) -> dict[int, Failure]:
+    """Return the failures whose suspects are shown, by the position of their findings."""
+    found = [(position, finding.failure) for position, finding in enumerate(findings) if finding.failure]
+    return {position: _completed(facts, failure) for position, failure in found[:_MAX_FAILURES]}
+
+
+def _completed(facts: ClusterFacts, failure: Failure) -> Failure:
+    """Add what a guest uses. A transfer whose login is known to fail becomes a failure of that login."""
+    for source in (node for node in facts.responding_nodes if node.name == failure.nodes[0]):
+        is_transfer = failure.kind is ObjectKind.STORAGE and not failure.name and len(failure.nodes) == 2
+        seen = source.get(NODE_LOGINS) if is_transfer else None
+        for login in seen.or_else(()) if seen else ():
+            if (login.status or login.greeting) and login.node in _pve_names(facts, failure.nodes[1:]):
+                return replace(failure, kind=ObjectKind.LOGIN, errors=(login.error, *failure.errors))
+    if failure.kind in (ObjectKind.VM, ObjectKind.CONTAINER):
+        return replace(failure, uses=(*failure.uses, *_used_by_guest(facts, failure.name)))
+    return failure
+
+
+def _pve_names(facts: ClusterFacts, names: Sequence[str]) -> list[str]:
+    return [node.pve_name for node in facts.nodes if node.name in names]
+
+
+def _used_by_guest(facts: ClusterFacts, vmid: str) -> Iterator[str]:
+    listings = (node[GUEST_CONFIGS].files.or_none for node in facts.responding_nodes if node.has(GUEST_CONFIGS))
+    files = (file for listing in listings if listing for file in listing.files)
+    conf = next((file.conf for file in files if str(file.vmid) == vmid and file.conf), None)
+    for _, value in conf.options if conf else ():
+        yield from (storage or bridge for storage, bridge in _STORAGE_OR_BRIDGE.findall(value))
+        yield from _PATH.findall(value.partition(",")[0])
+
+
+def nodes_to_read(facts: ClusterFacts, failures: Sequence[Failure]) -> list[str]:
+    """Return the failing nodes and a few siblings. An overloaded node would delay the report."""
+    names = [node.name for node in facts.responding_nodes if not (node.load and node.load.is_overloaded)]
+    failing = [name for name in names if any(name in failure.nodes for failure in failures)]
+    return [*failing, *[name for name in names if name not in failing][:_MAX_SIBLINGS]]
+
+
+def with_suspect_evidence(facts: ClusterFacts, findings: Sequence[Finding]) -> tuple[Finding, ...]:
+    """Return *findings* with their suspects, each of which is shown once. *facts* need CHANGES."""
+    states, failures = node_states(facts), searched_failures(facts, findings)
+    result, shown = list(findings), list[Change | Difference]()
+    now = max((state.now for state in states.values()), default=0.0)
+    for position, failure in failures.items():
+        finding = findings[position]
+        if (steps := steps_before_a_repetition(finding)) and (repair := possible_repair(states, failure)):
+            line = f"changed since the last failure, so another attempt may succeed: {describe(repair).item}"
+            result[position] = replace(finding, evidence=(line, *finding.evidence), done=steps)
+            continue
+        alike = {node for other in failures.values() if other.kind is failure.kind for node in other.nodes}
+        quoted = tuple(_target_errors(facts, failure))
+        found = suspects(states, replace(failure, errors=(*failure.errors, *quoted)), states.keys() - alike)
+        new = [suspect for suspect in found if suspect not in shown]
+        shown += new
+        lines = (*quoted, *suspect_lines(new, now))
+        # The first line of evidence is usually the error. The suspects follow it, so that they are on the first screen.
+        evidence = (*finding.evidence[:1], *lines, *finding.evidence[1:], *_unread(facts, failure))
+        result[position] = replace(finding, evidence=evidence, suspects=lines)
+    return tuple(result)
+
+
+def _target_errors(facts: ClusterFacts, failure: Failure) -> Iterator[str]:
+    for node in _nodes(facts, failure.nodes[1:]) if failure.kind is ObjectKind.LOGIN else ():
+        seen = node.get(SSH_JOURNAL)
+        if error := first_specific_error(seen.or_else(()) if seen else ()):
+            yield f"journal of sshd on {node.name}: {error}"
+
+
+def _unread(facts: ClusterFacts, failure: Failure) -> Iterator[str]:
+    for node in _nodes(facts, failure.nodes):
+        seen = node.get(CHANGES)
+        if seen and seen.problem and seen.problem.kind is not ProblemKind.NOT_READ:
+            yield f"the changes on {node.name} are unknown: {seen.problem.message}"
+
+
+def _nodes(facts: ClusterFacts, names: Sequence[str]) -> Iterator[NodeFacts]:
+    return (node for node in facts.responding_nodes if node.name in names)

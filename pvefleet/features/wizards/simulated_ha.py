@@ -1,0 +1,53 @@
+"""Simulate additional HA resources and rules in the facts, so that the usual checks can evaluate them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from parsers.ha_resources_cfg import HaResource
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.pve.ha import HA
+from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.features.ha.rule_settings import RuleSettings, with_group, with_rules
+from pvefleet.model.guests.guest import Guest
+from pvefleet.model.ha.state import HaModel, build_ha_model
+
+
+def with_guests(facts: ClusterFacts, guests: Iterable[tuple[Guest, str]]) -> ClusterFacts:
+    """Return the facts with *guests* added as HA resources, each with its requested state."""
+    view = build_ha_model(facts)
+    new = {
+        sid_of(guest): HaResource(sid_of(guest), sid_of(guest)[:2], guest.vmid, state, None, None, None, None, "")
+        for guest, state in guests
+    }
+    return _with_ha_config(
+        facts, replace(view, resources=view.resources.with_value({**view.resources.or_else({}), **new}))
+    )
+
+
+def with_rule(facts: ClusterFacts, name: str, settings: RuleSettings) -> ClusterFacts:
+    """Return the facts with one more rule."""
+    return _with_ha_config(facts, with_rules(facts, build_ha_model(facts), {name: settings}))
+
+
+def with_members(facts: ClusterFacts, name: str, settings: RuleSettings, sids: tuple[str, ...]) -> ClusterFacts:
+    """Return the facts with one more group, which contains the resources *sids*."""
+    return _with_ha_config(facts, with_group(facts, build_ha_model(facts), name, settings, dict.fromkeys(sids, name)))
+
+
+def _with_ha_config(facts: ClusterFacts, view: HaModel) -> ClusterFacts:
+    """Return the facts with the HA configuration on every node replaced by that of *view*."""
+    nodes = []
+    for node in facts.nodes:
+        files = node[HA].files.or_none
+        if node.has(HA) and files:
+            files = replace(
+                files,
+                resources=files.resources.with_value(tuple(view.resources.or_else({}).values())),
+                rules=files.rules.with_value(tuple(view.rules.or_else(()))),
+                groups=files.groups.with_value(tuple(view.groups.or_else({}).values())),
+            )
+            node = node.with_value(HA, replace(node[HA], files=node[HA].files.with_value(files)))
+        nodes.append(node)
+    return replace(facts, nodes=tuple(nodes))

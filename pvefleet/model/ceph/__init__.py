@@ -1,0 +1,1 @@
+"""Ceph's health, its faults, and whether it tolerates the stop of a node."""

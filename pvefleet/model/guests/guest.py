@@ -1,0 +1,124 @@
+"""The guest inventory: each guest once, disagreements between nodes, and hosts outside the cluster with guests."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from parsers.guest_conf import GuestConf
+from pvefleet.model.nodes.standing import Standing
+
+
+class GuestState(StrEnum):
+    """The state of a guest, as its node reports it."""
+
+    RUNNING = "running"
+    STOPPED = "stopped"
+    OTHER = "other"
+    """Another state that Proxmox VE reports; see ``detail``."""
+    UNKNOWN = "unknown"
+    """The owner or its guest lists were not read."""
+
+
+@dataclass(frozen=True, slots=True)
+class Guest:
+    """A VM or container.
+
+    Attributes:
+        type: ``qemu`` or ``lxc``.
+        node: the node that owns the guest, by its name in hosts.toml.
+        name: empty if the guest has no name, None if the name is unknown.
+        state, detail: the guest's state according to its owner, and Proxmox VE's own term for that state.
+        conf: the guest's configuration; None if it was not read or could not be parsed.
+        problem: the parse error of the configuration; empty if it was parsed or if there was none to read.
+        config_from: the node from which the configuration was read; empty if it was not read.
+        config_missing: if there is no configuration, whether its directory was read and the file was missing.
+        pool: empty if the guest is in no pool, None if that is unknown.
+        ha_managed: whether the guest is an HA resource; None if that is unknown.
+        has_running_task: whether a task is running on the guest; None if the owner's tasks were not read.
+        owner_down: whether the owner is missing from the membership of every responding node.
+        outside: the owner's relation to the cluster if the owner is outside it; None for a guest on a member.
+        config_changed_at: the Unix time at which the configuration was last written or moved; 0 if that is unknown.
+    """
+
+    vmid: int
+    type: str
+    node: str
+    name: str | None
+    state: GuestState
+    detail: str
+    conf: GuestConf | None
+    problem: str
+    config_from: str
+    config_missing: bool
+    pool: str | None
+    ha_managed: bool | None
+    has_running_task: bool | None
+    owner_down: bool
+    outside: Standing | None = None
+    config_changed_at: int = 0
+
+    @property
+    def lock(self) -> str | None:
+        """The guest's lock; empty if it is not locked, None if its configuration was not read."""
+        return None if self.conf is None else self.conf.get("lock") or ""
+
+    @property
+    def is_template(self) -> bool:
+        """Whether the guest is known to be a template."""
+        return self.conf is not None and self.conf.get("template") == "1"
+
+
+@dataclass(frozen=True, slots=True)
+class Dispute:
+    """A guest about which the nodes disagree.
+
+    Attributes:
+        across_partitions: whether the nodes that disagree are in different partitions. If not, the guest may simply
+            have changed during the poll.
+        views: one line per node, with its name and what it reports.
+    """
+
+    vmid: int
+    across_partitions: bool
+    views: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class OutsideHost:
+    """A host outside the cluster, with its own guests.
+
+    Attributes:
+        inventory: the host's full inventory. It includes guests of the cluster that were left behind when it was
+            removed.
+        own_guests: the host's guests, without the cluster's guests that run there.
+    """
+
+    name: str
+    standing: Standing
+    inventory: GuestInventory
+    own_guests: tuple[Guest, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class GuestInventory:
+    """All guests, and the disagreements between nodes about them.
+
+    Attributes:
+        known: whether at least one node reported the guest list.
+        pools: all pools; None if no node reported them.
+        owner_disputes: guests whose owner is disputed.
+        config_disputes: guests whose configuration differs between nodes.
+        running_twice: guests that run on several nodes, each with those nodes.
+        running_unowned: guests that run on a node that does not own their configuration or is outside the cluster, each
+            with that node.
+    """
+
+    guests: tuple[Guest, ...]
+    known: bool
+    pools: tuple[str, ...] | None
+    owner_disputes: tuple[Dispute, ...]
+    config_disputes: tuple[Dispute, ...]
+    running_twice: tuple[tuple[int, tuple[str, ...]], ...]
+    running_unowned: tuple[tuple[int, str], ...]
+    outside_hosts: tuple[OutsideHost, ...] = ()
