@@ -20,6 +20,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import MARKER_PREFIX
+from pvefleet.facts.replay.older_outputs import current_form
 from pvefleet.facts.sources import Answer, Answers
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
@@ -52,7 +53,8 @@ def test_snapshot_orphans_never_suggests_destroying_another_tools_restore_point(
     for node in cluster.nodes.values():
         node.overrides["replication-storages"] = (0, f"zfspool: tank\n\tpool {DATA}\n\tnodes pve01\n", "")
     for source in ("zfs-datasets", "zfs-snapshots"):
-        cluster["pve01"].overrides[source] = (0, (FIXTURES / f"{source}.out").read_text(), "")
+        output = current_form(source, (FIXTURES / f"{source}.out").read_bytes())
+        cluster["pve01"].overrides[source] = (0, output.decode(), "")
 
     report = orphans(cluster)
 
