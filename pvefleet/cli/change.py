@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import partial, reduce
 from pathlib import Path
 from typing import Any
 
@@ -34,14 +34,14 @@ from pvefleet.cli.skipped_node import (
 )
 from pvefleet.cli.views.present import present_note, present_plan
 from pvefleet.cli.views.progress import progress
-from pvefleet.cli.views.run import accept_flags, print_impact, print_refused_plan, refusal
-from pvefleet.core.advice import manual_step, pvefleet_step, run_next
+from pvefleet.cli.views.run import print_impact, print_refused_plan, refusal, risks_to_accept
+from pvefleet.core.advice import accept_step, pvefleet_step, run_next
 from pvefleet.core.command_ids import with_command_id
 from pvefleet.core.errors import Refused
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import program_name
 from pvefleet.core.statements import REASON
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import lease_storage, planning, runs, stopped_runs
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Procedure
@@ -233,7 +233,7 @@ def _plan_and_run(
             planned = planning.plan_with_retry(procedure, polls.poll(planning.plan_reads(procedure)), accepts, polls)
             planned = off.shown_in(planned, as_typed)
         planned, context = amend(planned), polls.context
-        typed = "" if options.quiet else typed_command(sys.argv, procedure.name)
+        typed = None if options.quiet else typed_command(sys.argv, procedure.name)
         report = off.with_advice(with_typed_options(planned.report, typed), typed, only_plans=options.plan)
         planned = replace(planned, report=report)
         typed = typed_command(sys.argv, "run.resume") if options.is_retry else typed
@@ -277,12 +277,12 @@ def _agrees_to_stop(blocker: stopped_runs.LostRunMayBeActive) -> bool:
     return ask_yes(f"Stop run {header.id} and continue?")
 
 
-def _command_to_apply(argv: Sequence[str], *, asks_to_apply: bool) -> str:
+def _command_to_apply(argv: Sequence[str], *, asks_to_apply: bool) -> TaskCall:
     """Return the command line that runs the change that the command line *argv* only plans."""
     tokens = [token for token in argv[1:] if token not in ("--plan", "--dry-run")]
     only_plans = asks_to_apply or len(tokens) == len(argv) - 1
     apply_option = ["--apply"] if only_plans and "--apply" not in tokens else []
-    return f"{program_name(argv[0])} {shlex.join([*tokens, *apply_option])}"
+    return TaskCall("", *tokens, *apply_option)
 
 
 def new_run_id(fleet: Fleet) -> str:
@@ -291,15 +291,18 @@ def new_run_id(fleet: Fleet) -> str:
     return with_command_id(f"{stamp}-{fleet.environment.nonce()[:4]}", fleet.environment.variables)
 
 
-def _refusal_error(report: PlanReport, options: ChangeOptions, typed: str) -> Refused:
+def _refusal_error(report: PlanReport, options: ChangeOptions, typed: TaskCall | None) -> Refused:
     """Show the findings of a refused plan and return the error. If they are not shown, the error has the reason."""
     shows_plan = not (options.as_json or options.quiet)
     if shows_plan:
         present_plan(report, lambda _report: print_refused_plan)
     hint = report.advice or run_next(report.next_command)
-    if flags := accept_flags(report):
-        accept = pvefleet_step(f"replace {REASON} and run", f"{typed} {flags}", condition="to accept the risk")
-        hint = (accept if typed else manual_step(f"add {flags}", condition="to accept the risk"), *hint)
+    if risks := risks_to_accept(report):
+        accept = accept_step(*map(shlex.quote, risks), condition="to accept the risk")
+        if typed:
+            command = reduce(TaskCall.accepting, risks, typed)
+            accept = pvefleet_step(f"replace {REASON} and run", command, condition=accept.condition)
+        hint = (accept, *hint)
     return Refused(
         f"refused, no changes were made: {refusal(report) if shows_plan else report.reasons[0]}",
         hint=hint,
@@ -312,7 +315,11 @@ def _prompts(report: PlanReport, options: ChangeOptions, environment: Environmen
 
 
 def _obtain_consent(
-    planned: planning.Planned, as_typed: Procedure[Any], options: ChangeOptions, environment: Environment, typed: str
+    planned: planning.Planned,
+    as_typed: Procedure[Any],
+    options: ChangeOptions,
+    environment: Environment,
+    typed: TaskCall | None,
 ) -> str:
     """Show the plan and obtain the operator's consent. Return the confirmation text, if the plan has one.
 
@@ -338,9 +345,9 @@ def _obtain_consent(
     except Refused as refused:
         if environment.interactive or not typed:
             raise
-        consent = f"--confirm {shlex.quote(report.confirmation)}" if report.confirmation else "--yes"
+        consent = ("--confirm", report.confirmation) if report.confirmation else ("--yes",)
         raise Refused(
-            refused.message, hint=pvefleet_step("review the plan, then run", f"{typed} {consent}")
+            refused.message, hint=pvefleet_step("review the plan, then run", typed.plus(*consent))
         ) from refused
 
 

@@ -6,7 +6,6 @@ class through fabric.yaml. It extends Invoke's executor, not Fabric's, so that a
 
 from __future__ import annotations
 
-import shlex
 import sys
 from collections.abc import Callable
 from dataclasses import replace
@@ -30,7 +29,7 @@ from pvefleet.cli.task_definition import NODE_ARGUMENT, TaskDefinition, validate
 from pvefleet.cli.views.ending import set_exit_code
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import ExitCode, PvefleetError, UsageError, worst_exit
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.transport.environment import Environment, current_environment, expand_path
 from pvefleet.transport.local_failure import resource_failure
 from pvefleet.transport.paths import require_hosts_toml
@@ -93,11 +92,9 @@ class FleetExecutor(Executor):
             raise UsageError("--dry is not supported", hint="to preview a change, use --plan or --dry-run")
         command = self.core.remainder
         if command and not any(map(_takes_command, calls)):
-            remote_command = shlex.join(sys.argv[sys.argv.index("--") + 1 :]) if "--" in sys.argv else command
-            task = f"-H {hosts} cluster.exec" if hosts else "cluster.exec NODE"
-            raise UsageError(
-                "a command after -- requires cluster.exec", hint=suggest(f"{PROGRAM} {task} -- {remote_command}")
-            )
+            remote_command = sys.argv[sys.argv.index("--") + 1 :] if "--" in sys.argv else [command]
+            task = TaskCall("cluster.exec").on(hosts) if hosts else TaskCall("cluster.exec NODE")
+            raise UsageError("a command after -- requires cluster.exec", hint=suggest(task.plus("--", *remote_command)))
         expanded = []
         for call in calls:
             validate_arguments({**call.kwargs, "hosts": hosts, "command": call.kwargs.get("command") or command})
@@ -128,11 +125,11 @@ class FleetExecutor(Executor):
             expanded.append(fleet_call)
         return expanded
 
-    def _with_separator(self, task: TaskDefinition, hosts: str | None, arguments: list[str]) -> str:
+    def _with_separator(self, task: TaskDefinition, hosts: str | None, arguments: list[str]) -> TaskCall:
         """Return the command line with ``--`` in front of the first argument that is no node."""
         nodes = list(takewhile(lambda name: self._is_node(task, name), arguments))
-        command = " ".join(arguments[len(nodes) :]) or "COMMAND"
-        return f"{PROGRAM} {task.path} {' '.join(nodes) or hosts or 'NODE'} -- {command}"
+        command = arguments[len(nodes) :] or ["COMMAND"]
+        return TaskCall(task.path, *(nodes or [hosts or "NODE"]), "--", *command)
 
     def _is_node(self, task: TaskDefinition, name: str) -> bool:
         try:

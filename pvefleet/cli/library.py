@@ -23,7 +23,7 @@ from pvefleet.cli.task import dispatch_change
 from pvefleet.cli.task_definition import TaskDefinition, validate_arguments
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 
 _ENDLESS_OPTIONS = ("follow", "hold")
 """Options that make a task run until it is interrupted."""
@@ -40,9 +40,7 @@ def find_task(tasks: Collection, name: str, *, change: bool) -> TaskDefinition:
         raise UsageError(f"{name} changes the cluster", hint="use plan() or apply()")
     if task.read_only:
         raise UsageError(f"{name} is a report, not a change", hint="use report()")
-    raise UsageError(
-        f"{name} is not available from Python", hint=pvefleet_step("use the command line", f"{PROGRAM} {name}")
-    )
+    raise UsageError(f"{name} is not available from Python", hint=pvefleet_step("use the command line", TaskCall(name)))
 
 
 def call_task(

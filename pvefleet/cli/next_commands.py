@@ -2,37 +2,28 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from itertools import pairwise
 
-from pvefleet.core.advice import manual_step, next_steps, pvefleet_step, remark, suggest, with_safe_end
+from pvefleet.core.advice import manual_step, next_steps, pvefleet_step, remark, with_safe_end
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.evidence import EVIDENCE_TOO_WEAK
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM, program_name
-from pvefleet.core.statements import off_option
+from pvefleet.core.statements import off_placeholder
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import PlanReport, RunReport
 from pvefleet.model.evidence.checks import UNREACHABLE_BMC_CAUTION, needs_only_statement
 
 
-def typed_command(argv: Sequence[str], task: str) -> str:
+def typed_command(argv: Sequence[str], task: str) -> TaskCall | None:
     """Return the command line *argv* without ``--confirm``, whose text belongs to one plan.
 
-    Return an empty string unless the operator typed *task*: a wizard or a script may have started the change.
+    Return None unless the operator typed *task*: a wizard or a script may have started the change.
     """
-    if task not in argv[1:]:
-        return ""
-    tokens = [
-        token
-        for previous, token in pairwise(argv)
-        if previous != "--confirm" and token.partition("=")[0] != "--confirm"
-    ]
-    return f"{program_name(argv[0])} {shlex.join(tokens)}"
+    return TaskCall("", *argv[1:]).without("--confirm") if task in argv[1:] else None
 
 
-def with_typed_options(report: PlanReport, typed: str) -> PlanReport:
+def with_typed_options(report: PlanReport, typed: TaskCall | None) -> PlanReport:
     """Return the plan with the operator's own options in each fix that repeats the command with ``--accept``.
 
     Without these options, the repeated command could be refused, or act on guests that the operator has excluded.
@@ -43,17 +34,21 @@ def with_typed_options(report: PlanReport, typed: str) -> PlanReport:
 
     def complete(finding: Finding) -> Finding:
         last = finding.advice[-1] if finding.advice else None
-        if last is None or last.task != report.procedure or "--accept" not in last.arguments:
+        if not (last and last.call and last.task == report.procedure and last.accepted_codes):
             return finding
-        risk = last.command[last.command.index(" --accept ") :]
-        command = typed if (finding.code, finding.subject) in accepted else typed + risk
+        risks = () if (finding.code, finding.subject) in accepted else last.call.values_of("--accept")
+        command = typed.plus(*(argument for risk in risks for argument in ("--accept", risk)))
         return finding.with_advice((*finding.advice[:-1], replace(last, command=command)))
 
     return replace(report, findings=tuple(map(complete, report.findings)))
 
 
 def with_off_statements(
-    report: PlanReport, typed: str, nodes: Sequence[str], confirmation: str, bmc_unreachable: Collection[str]
+    report: PlanReport,
+    typed: TaskCall | None,
+    nodes: Sequence[str],
+    confirmation: str,
+    bmc_unreachable: Collection[str],
 ) -> PlanReport:
     """Return the plan with the *typed* command and ``--off`` as the fix for nodes that only lack that statement.
 
@@ -66,34 +61,25 @@ def with_off_statements(
         return report
     is_first_blocker = bool(nodes) or report.advice == next_steps(unconfirmed[0].advice, unconfirmed[0].code)
     nodes = nodes or [finding.subject for finding in unconfirmed]
-    options = "".join(f" {off_option(shlex.quote(node), bmc_unreachable=node in bmc_unreachable)}" for node in nodes)
-    options += f" --confirm {shlex.quote(confirmation)}" if confirmation else ""
+    command = typed.without("--off", lambda statement: statement.partition("=")[0] in nodes)
+    command = command.stating_off(off_placeholder(node, bmc_unreachable=node in bmc_unreachable) for node in nodes)
+    if confirmation:
+        command = command.plus("--confirm", confirmation)
     without_bmc = [node for node in nodes if node in bmc_unreachable]
     caution = remark(f"The BMC of {listed(without_bmc)} does not respond either, but {UNREACHABLE_BMC_CAUTION}")
     fix = (
         *([caution] if without_bmc else []),
         manual_step(f"Verify on site that {listed(nodes)} {'is' if len(nodes) == 1 else 'are'} powered off"),
-        pvefleet_step("Then repeat the command with your statement", _without_statements(typed, nodes) + options),
+        pvefleet_step("Then repeat the command with your statement", command),
     )
     findings = tuple(finding.with_advice(fix) if finding in unconfirmed else finding for finding in report.findings)
     if not is_first_blocker:
         return replace(report, findings=findings)
     # A script that runs the next command must not make the statement by doing so.
-    return replace(report, findings=findings, advice=fix, next_command=f"{PROGRAM} explain {EVIDENCE_TOO_WEAK.code}")
+    return replace(report, findings=findings, advice=fix, next_command=TaskCall("explain", EVIDENCE_TOO_WEAK.code))
 
 
-def _without_statements(typed: str, nodes: Collection[str]) -> str:
-    """Return the command line *typed* without its ``--off`` options for *nodes*."""
-    kept: list[str] = []
-    for token in shlex.split(typed):
-        if kept[-1:] == ["--off"] and token.partition("=")[0] in nodes:
-            kept.pop()
-        elif not any(token.startswith(f"--off={node}=") for node in nodes):
-            kept.append(token)
-    return shlex.join(kept)
-
-
-def ending_with(plan: PlanReport, command: str) -> PlanReport:
+def ending_with(plan: PlanReport, command: TaskCall) -> PlanReport:
     """Return the result of ``--plan``, which ends with the *command* that carries the plan out.
 
     A command that accepts a risk stands above the last line, even if the operator has typed that option.
@@ -110,12 +96,12 @@ def resumable_without_terminal(report: RunReport, confirmation: str = "") -> Run
     *confirmation* states that nodes are off. That may change before the resume, so the next command lacks it.
     """
     command = report.next_command
-    if suggest(command).task != "run.resume":
+    if not isinstance(command, TaskCall) or command.task != "run.resume":
         return report
-    complete = f"{command} --yes"
+    complete = command.plus("--yes")
     advice = tuple(replace(step, command=complete) if step.command == command else step for step in report.advice)
     if confirmation:
-        stated = f"{command} --confirm {shlex.quote(confirmation)} --yes"
+        stated = command.plus("--confirm", confirmation, "--yes")
         condition = "if you have verified that the unreachable nodes are still powered off"
         advice = (*advice[:-1], pvefleet_step("resume the run", stated, condition=condition), *advice[-1:])
     return replace(report, advice=advice, next_command=complete)

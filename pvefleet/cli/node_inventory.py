@@ -14,7 +14,7 @@ from pvefleet.core.errors import NotUnderstood, UsageError
 from pvefleet.core.inventory import ClusterEntry, Endpoint, Inventory, NodeEntry
 from pvefleet.core.node import Node
 from pvefleet.core.node_name import node_name
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.peers import Contact, read_contacts
 from pvefleet.transport.addresses import SSH_PORT
 from pvefleet.transport.environment import Environment
@@ -78,7 +78,7 @@ def read_local_cluster(node: Node) -> ClusterEntry:
         conf = corosync_conf.read(result.text) if result.exit == 0 else None
     except ParseError as error:
         hint = pvefleet_step(
-            "check the file with corosync -t. To see this node's status only", f"{PROGRAM} --alone cluster.status"
+            "check the file with corosync -t. To see this node's status only", TaskCall("--alone cluster.status")
         )
         raise NotUnderstood(f"{_COROSYNC_CONF}: {error}", hint=hint) from error
     cluster = conf.cluster_name or "" if conf else ""

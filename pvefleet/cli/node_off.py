@@ -22,8 +22,8 @@ from pvefleet.core.bmc import Power
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.evidence import Proof
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import is_placeholder, replaces_bmc, with_prefix, without_prefix
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.planning import Planned
@@ -67,14 +67,14 @@ class OffNodes:
         """The standing and the new statements, as ``--off`` would give them."""
         return (*((statement.node, statement.how) for statement in self.standing), *self.stated.items())
 
-    def with_advice(self, report: PlanReport, typed: str, *, only_plans: bool) -> PlanReport:
+    def with_advice(self, report: PlanReport, typed: TaskCall | None, *, only_plans: bool) -> PlanReport:
         """Return the plan with the way forward for an operator who could not be asked. *typed* is the command line."""
         if self.still_on and report.refusals:
             node = self.still_on[0]
-            command, condition = f"{PROGRAM} node.power {node} off", f"If the guests of {node} should run elsewhere"
+            command, condition = TaskCall("node.power", node, "off"), f"If the guests of {node} should run elsewhere"
             advice = (pvefleet_step("power it off first", command, condition=condition),)
             # A script that runs the next command must not cut the power by doing so.
-            return replace(report, advice=advice, next_command=f"{command} --plan")
+            return replace(report, advice=advice, next_command=command.plus("--plan"))
         confirmation = "" if only_plans else self.confirmation
         return with_off_statements(report, typed, self.unstated, confirmation, self.bmc_unreachable)
 
@@ -189,14 +189,14 @@ def _offer_power_off(fleet: Fleet, entry: NodeEntry, facts: ClusterFacts) -> boo
     if _is_in_service(facts, name) or membership(facts).main is None:
         raise Refused(
             f"refused, no changes were made: {name} may have rejoined the cluster while the prompt was open",
-            hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"),
+            hint=pvefleet_step("check the cluster", TaskCall("cluster.status")),
         )
     with fleet.waits.waiting_for([f"the BMC of {name}"]):
         outcome = cut_power(fleet, entry, bmc, facts).outcome
     if outcome is not PowerOutcome.OFF:
         raise Refused(
             f"the BMC has not confirmed that {name} is powered off; no guest was changed",
-            hint=pvefleet_step("check the power state", f"{PROGRAM} node.power {name} status"),
+            hint=pvefleet_step("check the power state", TaskCall("node.power", name, "status")),
         )
     present_note(f"{name} is powered off")
     return True

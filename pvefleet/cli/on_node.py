@@ -22,6 +22,7 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import Node
 from pvefleet.core.node_name import node_name, same_host
 from pvefleet.core.program import NAME, PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.transport.environment import Environment, current_environment, expand_path, with_node_state
 
 if TYPE_CHECKING:
@@ -81,7 +82,7 @@ def local_node_fleet(environment: Environment, task: TaskDefinition, named: str 
     if task.targets in (Targets.ONE, Targets.NAMED) and not named:
         raise UsageError(
             f"{path} requires a node name",
-            hint=pvefleet_step("", f"{PROGRAM} {path} {name}", condition="for example"),
+            hint=pvefleet_step("", TaskCall(path, name), condition="for example"),
         )
     node = LocalNode(name)
     if task.single_node:

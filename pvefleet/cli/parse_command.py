@@ -11,7 +11,7 @@ from parsers.errors import ParseError
 from pvefleet.cli.views.prompt import read_piped
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, NotUnderstood, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 
 MAX_INPUT = 20_000_000
 
@@ -36,7 +36,7 @@ def parse_stdin(name: str) -> Parsed:
     if text is None:
         raise UsageError(
             "parse reads its text from standard input",
-            hint=pvefleet_step("", f"{PROGRAM} parse {name} <FILE", condition="for example"),
+            hint=pvefleet_step("", TaskCall("parse", name, "<FILE"), condition="for example"),
         )
     try:
         return Parsed(parsers.get(name).parse(text, quiet=True))

@@ -19,9 +19,9 @@ from pvefleet.cli.guesses.suggestions import similar_commands
 from pvefleet.cli.guesses.topics import TOPICS
 from pvefleet.cli.task_definition import TaskDefinition, usage_line
 from pvefleet.cli.task_list import tasks_by_group
-from pvefleet.core.advice import NextStep, pvefleet_step, remark
+from pvefleet.core.advice import NextStep, pvefleet_step, remark, usage_step
 from pvefleet.core.errors import UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 
 _UNKNOWN = re.compile(r"No idea what '(.*)' is!", re.DOTALL)
 _MISSING_VALUE = re.compile(r"Flag <Argument: ([\w-]+).*> needed value and was not given one!")
@@ -36,7 +36,7 @@ def explain_parse_error(
     context = error.context or core
     name = context.name
     show_help = (
-        pvefleet_step("", f"{PROGRAM} {HELP} {name}", condition="to list the arguments and options")
+        pvefleet_step("", TaskCall(HELP, name), condition="to list the arguments and options")
         if name
         else _list_commands()
     )
@@ -65,7 +65,7 @@ def explain_parse_error(
 def _missing_arguments_error(task: TaskDefinition, arguments: Sequence[Argument]) -> UsageError:
     names = {str(argument.name).upper(): argument.help for argument in arguments}
     meanings = [remark(f"{name} - {text}") for name, text in names.items() if text]
-    usage = pvefleet_step("usage", f"{PROGRAM} {usage_line(task)}")
+    usage = usage_step(usage_line(task))
     return UsageError(f"{task.path} requires {' and '.join(names)}", hint=(usage, *meanings))
 
 
@@ -79,10 +79,10 @@ def unknown_command_error(tokens: Sequence[str], tasks: Collection) -> UsageErro
         return UsageError(f"{typed[0]} is a group of commands", hint=_list_commands(typed[0]))
     message = f"unknown command {' '.join(typed[: 1 if '.' in typed[0] else 2])!r}"
     if _asks_for_guest_backup(words):
-        vzdump = pvefleet_step("run vzdump on the guest's node", f"{PROGRAM} cluster.exec NODE -- vzdump VMID")
+        vzdump = pvefleet_step("run vzdump on the guest's node", TaskCall("cluster.exec NODE -- vzdump VMID"))
         return UsageError(f"{message}: pvefleet does not back up guests", hint=vzdump)
     if topic := next((topic for topic in TOPICS if set(topic.words) & set(words[:2])), None):
-        return UsageError(message, hint=pvefleet_step(f"for {topic.title}", f"{PROGRAM} {topic.command}"))
+        return UsageError(message, hint=pvefleet_step(f"for {topic.title}", TaskCall(topic.command)))
     if similar := similar_commands(words, tasks):
         return UsageError(message, hint=f"did you mean {' or '.join(similar)}?")
     return UsageError(message, hint=_list_commands(words[0] if words[0] in groups else ""))
@@ -94,4 +94,4 @@ def _asks_for_guest_backup(words: Sequence[str]) -> bool:
 
 
 def _list_commands(group: str = "") -> NextStep:
-    return pvefleet_step("to list the commands", f"{PROGRAM} {HELP} {group}".rstrip())
+    return pvefleet_step("to list the commands", TaskCall(f"{HELP} {group}"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -17,8 +16,8 @@ from pvefleet.core.advice import Hint, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement, off_statement
 from pvefleet.core.node import Node
-from pvefleet.core.program import PROGRAM
-from pvefleet.core.statements import off_option
+from pvefleet.core.statements import off_placeholder
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import lease, lease_storage, run_report, runs
 from pvefleet.engine.journal import last_epoch
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
@@ -32,7 +31,7 @@ from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.storage import RUN_STORAGE
 
 _Report = TypeVar("_Report", RunReport, RunNoteReport)
-_STATUS = suggest(f"{PROGRAM} cluster.status")
+_STATUS = suggest(TaskCall("cluster.status"))
 
 
 def with_rescue_next(
@@ -43,12 +42,14 @@ def with_rescue_next(
     The rescue comes before the run's own advice, which would be refused for guests that have unreplicated data.
     *off* has the values of ``--off``, which a failover from the nodes that are *down* needs too.
     """
-    command = "" if report.exit_code else call_feature("rescue_after_run", context.observe, nodes, down)
+    command: TaskCall | None = (
+        None if report.exit_code else call_feature("rescue_after_run", context.observe, nodes, down)
+    )
     if not command:
         return report
-    if suggest(command).task == "guest.failover":
+    if command.task == "guest.failover":
         statements = (value.partition("=") for value in off)
-        command += "".join(f" --off {node}={shlex.quote(how)}" for node, _, how in statements if node in down)
+        command = command.stating_off((node, how) for node, _, how in statements if node in down)
     advice = (*(step for step in report.advice if not step.is_suggestion), suggest(command))
     if isinstance(report, RunReport):
         return replace(report, advice=advice, next_command=command)
@@ -111,7 +112,7 @@ def lease_holders(
             hint=pvefleet_step(
                 f"an earlier process of this run may still be making changes on {missing[0]}. Restore access to "
                 "the node. If it is down, abort the run",
-                f"{PROGRAM} run.clean --run {found.header.id}",
+                TaskCall("run.clean --run", found.header.id),
             ),
         )
     return tuple(context.nodes[name] for name in found.header.nodes if name not in unreachable)
@@ -141,9 +142,10 @@ def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str
             continue
         hint: Hint = proof.findings[0].advice
         if not (proof.alive or entry.bmc or entry.name in stated):
-            statements = " ".join(off_option(entry.name) for entry in entries if not entry.bmc)
+            statements = (off_placeholder(entry.name) for entry in entries if not entry.bmc)
             hint = pvefleet_step(
-                "verify on site that the node is powered off, then", f"{PROGRAM} run.clean --run {run} {statements}"
+                "verify on site that the node is powered off, then",
+                TaskCall("run.clean --run", run).stating_off(statements),
             )
         raise Refused(f"{entry.name} holds the run's lease and is unreachable: {proof.findings[0].message}", hint=hint)
 
@@ -173,6 +175,6 @@ def release_open_run(
     lease.take(own_lease, holders, context.on_nodes, quorate=(), optional=run.header.nodes)
     still_held = lease.release(own_lease, holders, context.on_nodes)
     message = f"lease released, so that you can recover the cluster; still to do: {first_titles(pending)}"
-    complete = pvefleet_step("Complete the abort afterwards", f"{PROGRAM} run.clean --run {run_id}")
+    complete = pvefleet_step("Complete the abort afterwards", TaskCall("run.clean --run", run_id))
     reached = tuple(node.name for node in holders if node.name not in still_held)
     return RunNoteReport(run_id, message, reached, still_held, (complete, _STATUS))

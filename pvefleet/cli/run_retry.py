@@ -13,7 +13,7 @@ from pvefleet.cli.run_review import discard_text
 from pvefleet.cli.views.present import present_note
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import run_report, runs
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
@@ -88,7 +88,7 @@ def _unfinished_guests(failed: KnownRun, lanes: Sequence[Lane], review: Review) 
             f"refused, no changes were made: {next(iter(replaced.values()))}",
             hint=pvefleet_step(
                 f"run {failed.header.id} is closed. Run {task} again if it is still needed. List the guests",
-                f"{PROGRAM} guest.list",
+                TaskCall("guest.list"),
             ),
         )
     for why in replaced.values():

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any
@@ -17,7 +16,7 @@ from pvefleet.cli.views.run import print_impact
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import count, in_parentheses, listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import planning, run_report, runs
 from pvefleet.engine.fired_timers import closing_fix
 from pvefleet.engine.journal import step_history
@@ -46,7 +45,7 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
     abort = pvefleet_step(
         f"{'restore the effect of that step and resume again, or ' if review.lapsed else ''}abort the run and repeat "
         f"{header.procedure} if it is still needed",
-        f"{PROGRAM} run.clean --run {header.id}",
+        TaskCall("run.clean --run", header.id),
     )
     if run.fired_timers:
         abort = next(step for step in closing_fix(header.id, run.fired_timers) if step.task != "run.resume")
@@ -75,7 +74,7 @@ def discard_text(targets: Iterable[Target]) -> str:
 
 def with_command_to_apply(plan: PlanReport, run: str, goal: RunState) -> PlanReport:
     """Return the result of ``--plan``, which ends with the command that carries the plan out."""
-    return plan if plan.refusals else replace(plan, next_command=f"{PROGRAM} {_COMMANDS[goal]} {run}")
+    return plan if plan.refusals else replace(plan, next_command=TaskCall(_COMMANDS[goal], run))
 
 
 def obtain_consent(
@@ -94,12 +93,12 @@ def obtain_consent(
         question = f"{_VERBS[review.goal].capitalize()} {which}: {stored_summary(run, stored_procedure(run))}?"
         require_consent(question, yes=options.yes, environment=environment)
     elif not (options.confirm or environment.interactive):
-        command = f"{PROGRAM} {_COMMANDS[review.goal]} {header.id} --confirm {shlex.quote(plan.confirmation)}"
+        command = TaskCall(_COMMANDS[review.goal], header.id, "--confirm", plan.confirmation)
         raise Refused(
             f"a new confirmation is required, no changes were made: {review.new_losses[0]}",
             hint=(
                 pvefleet_step("confirm the plan", command, condition="To discard that data"),
-                pvefleet_step("abort the run", f"{PROGRAM} run.clean --run {header.id}", condition="To keep it"),
+                pvefleet_step("abort the run", TaskCall("run.clean --run", header.id), condition="To keep it"),
             ),
         )
     else:

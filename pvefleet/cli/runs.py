@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -37,6 +36,7 @@ from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import ClusterMatch
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import guard, journal_copies, quorum_gains, run_report, runs, stopped_runs
 from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
 from pvefleet.engine.fired_timer_report import with_fired_timers, without_fired_timers
@@ -53,7 +53,7 @@ from pvefleet.facts.runs.held_run import rescuing_run
 
 _Result = RunReport | RunNoteReport | PlanReport
 _PAUSE_TIMEOUT = 10.0
-LIST_RUNS = pvefleet_step("list the runs", f"{PROGRAM} run.list")
+LIST_RUNS = pvefleet_step("list the runs", TaskCall("run.list"))
 
 
 def list_runs(fleet: Fleet) -> RunListReport:
@@ -112,10 +112,10 @@ def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
     if report.state is RunState.STUCK and not (known_run.is_runbook or known_run.fired_timers or has_failed_again):
         # Status reports and refused changes lead here, so the way on is not another status report.
         advice = tuple(step for step in report.advice if not step.is_suggestion)
-        report = replace(report, advice=advice, next_command=f"{PROGRAM} run.resume {report.id}")
+        report = replace(report, advice=advice, next_command=TaskCall("run.resume", report.id))
     if rescuer := rescuing_run(next((entry.why for entry in reversed(known_run.entries) if not entry.step), "")):
         advice = tuple(step for step in report.advice if not step.is_suggestion)
-        report = replace(report, advice=advice, next_command=f"{PROGRAM} run.clean --run {report.id}")
+        report = replace(report, advice=advice, next_command=TaskCall("run.clean --run", report.id))
         notes.append(f"the guests of this run were rescued by run {rescuer}")
     if report.state is RunState.RUNNING:
         report, notes = _annotate_unfinished(
@@ -136,8 +136,8 @@ def _annotate_unfinished(report: RunReport, alive: bool | None, notes: list[str]
     if not alive:
         return report, [*notes, "the pvefleet process of this run has exited"]
     pause_hint, show_command = (
-        pvefleet_step("pause the run before its next step", f"{PROGRAM} run.pause {report.id}"),
-        f"{PROGRAM} run.show {report.id}",
+        pvefleet_step("pause the run before its next step", TaskCall("run.pause", report.id)),
+        TaskCall("run.show", report.id),
     )
     return replace(report, advice=(pause_hint, suggest(show_command)), next_command=show_command), [
         *notes,
@@ -330,7 +330,7 @@ def _continue_runbook(
         raise Refused(
             "cannot undo a runbook run: each change that it made is a separate run",
             hint=pvefleet_step(
-                "run.list shows those runs. To abort the runbook run", f"{PROGRAM} run.clean --run {found.header.id}"
+                "run.list shows those runs. To abort the runbook run", TaskCall("run.clean --run", found.header.id)
             ),
         )
     if options.accept:
@@ -354,7 +354,7 @@ def _require_latest_change(failed: KnownRun, known: KnownRuns) -> None:
         if is_later and not later.is_runbook and step_history(later.entries).acted:
             raise Refused(
                 f"cannot undo run {failed.header.id}: run {later.header.id} has changed the cluster since",
-                hint=suggest(f"{PROGRAM} run.show {failed.header.id}"),
+                hint=suggest(TaskCall("run.show", failed.header.id)),
             )
 
 
@@ -362,7 +362,7 @@ def _already_closed_error(run: KnownRun) -> Refused:
     """Return the error for an action on a closed run."""
     state_text = state(run.entries).words
     return Refused(
-        f"run {run.header.id} is already closed ({state_text})", hint=suggest(f"{PROGRAM} run.show {run.header.id}")
+        f"run {run.header.id} is already closed ({state_text})", hint=suggest(TaskCall("run.show", run.header.id))
     )
 
 
@@ -408,7 +408,7 @@ def _confirm_still_off(
             f"refused, no changes were made: the run assumes that these unreachable nodes are still off: {names}",
             hint=pvefleet_step(
                 "verify on site that they are still powered off, then run",
-                f"{PROGRAM} run.resume {run} --confirm {shlex.quote(stated)} --yes",
+                TaskCall("run.resume", run, "--confirm", stated, "--yes"),
             ),
         ) from refused
 
@@ -465,7 +465,7 @@ def _foreign_run_error(foreign_run: KnownRun, known: KnownRuns) -> Refused:
     run = f"run {header.id} ({header.procedure}, started by {header.owner} at {header.started})"
     if nodes := sorted(lease.node for lease in known.foreign_leases if lease.run == header.id):
         hint: Hint = pvefleet_step(
-            f"release only its lease on {', '.join(nodes)}", f"{PROGRAM} run.clean --run {header.id}"
+            f"release only its lease on {', '.join(nodes)}", TaskCall("run.clean --run", header.id)
         )
     elif holders := sorted(lease.node for lease in known.leases if lease.run == header.id):
         hint = f"{holders[0]} is in that cluster and holds the run's lease; use run.show {header.id} on that node"

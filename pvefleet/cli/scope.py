@@ -8,9 +8,8 @@ from dataclasses import replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, TypeAlias
 
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import usage_step
 from pvefleet.core.errors import UsageError
-from pvefleet.core.program import PROGRAM
 
 if TYPE_CHECKING:  # Every --list imports Targets from here, and needs no inventory.
     from pvefleet.core.inventory import ClusterEntry, Inventory, NodeEntry
@@ -55,7 +54,7 @@ def choose_targets(
         if hosts is not None or targets is not Targets.ANY:
             count = "exactly one node" if targets is Targets.ONE else "at least one node"
             # A real name would make the last line act on a node that the operator has not chosen.
-            hint = pvefleet_step("usage", f"{PROGRAM} {task} {arguments}")
+            hint = usage_step(f"{task} {arguments}")
             raise UsageError(f"{task} requires {count}, as an argument or with -H", hint=hint)
         cluster = default_cluster(inventory)
         return cluster, cluster.nodes

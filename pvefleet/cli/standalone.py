@@ -7,7 +7,7 @@ from dataclasses import replace
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.model.membership import is_standalone_host
 
 
@@ -16,5 +16,7 @@ def require_cluster(fleet: Fleet, alternative: str) -> None:
     if len(fleet.entries) != 1 or not is_standalone_host(replace(fleet, record=None).facts()):
         return
     node = fleet.entries[0].name
-    instead = pvefleet_step("on a standalone host, use", f"{PROGRAM} {alternative.format(node=node)}")
+    instead = pvefleet_step(
+        "on a standalone host, use", TaskCall(alternative).map(lambda argument: argument.format(node=node))
+    )
     raise Refused(f"this command needs a cluster, but {node} is a standalone host", hint=alternative and instead)

@@ -22,7 +22,7 @@ from pvefleet.cli.views.ending import restore_sigint_handler
 from pvefleet.cli.views.output import Output, inherited_output, plan_format
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import ExitCode, PvefleetError, SourceUnread, Undelivered, UnknownResult, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.core.task_traits import DECLARED
 
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ class FleetTask(TaskDefinition):
                 if options is not None:
                     raise
                 raise SourceUnread(
-                    f"the result is unknown: {error.message}", hint=suggest(f"{PROGRAM} cluster.status")
+                    f"the result is unknown: {error.message}", hint=suggest(TaskCall("cluster.status"))
                 ) from error
             result = result if options is None else _change_from_options(context, result, options, self, kwargs)
             reports[:] = [result]
@@ -268,7 +268,7 @@ def _print_report(report: Any, fleet: Any, *, output: Output, json_lines: bool) 
     report_error(
         Undelivered(
             message,
-            hint=pvefleet_step("show the outcome of the run", f"{PROGRAM} run.show {run_id}") if run_id else "",
+            hint=pvefleet_step("show the outcome of the run", TaskCall("run.show", run_id)) if run_id else "",
         )
     )
     return Undelivered.exit_code if code in NON_FATAL_CODES else code

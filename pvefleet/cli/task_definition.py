@@ -16,7 +16,7 @@ from pvefleet.cli.scope import Targets
 from pvefleet.cli.views.output import Output
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.core.task_traits import TaskTraits
 
 _RECORD_HELP = "Save a support bundle for a bug report: the nodes' output, in this new directory."
@@ -205,7 +205,7 @@ class TaskDefinition(Task[Any]):
         """Raise UsageError if a required option is missing. Invoke only enforces positional arguments."""
         for name in self._required_options:
             if options[name] is None:
-                hint = pvefleet_step("", f"{PROGRAM} {self.path} --help", condition="to list the options")
+                hint = pvefleet_step("", TaskCall(self.path, "--help"), condition="to list the options")
                 raise UsageError(f"{self.path} requires --{name}", hint=hint)
 
     def reject_empty_options(self, given: Mapping[str, Any]) -> None:

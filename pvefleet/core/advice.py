@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import re
-import shlex
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from typing import Literal
 
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
-
-_ACCEPT_OPTION = re.compile(r""" ?--accept[ =](?=['"]?([A-Z]+-[EWI]-\d+))(?:'[^']*'|"[^"]*"|[^\s'"])*""")
-"""An ``--accept`` option with its whole value. The group is the finding's code."""
+from pvefleet.core.stored_names import NOT_STORED
+from pvefleet.core.task_call import TaskCall
 
 
 class NextStepKind(StrEnum):
@@ -22,6 +20,9 @@ class NextStepKind(StrEnum):
     NATIVE = "native"
     MANUAL = "manual"
     REMARK = "remark"
+
+
+Effect = Literal["", "starts a unit", "restarts a unit", "copies from a node"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +42,10 @@ class NextStep:
     command: str = ""
     node: str = ""
     condition: str = ""
+    accepts: tuple[str, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
+    """The risks that a manual step tells the operator to accept, each as ``CODE`` or ``CODE:SUBJECT``."""
+    effect: Effect = field(default="", compare=False, repr=False, metadata=NOT_STORED)
+    """What a native command does, if that decides where its fix belongs among the others."""
 
     @property
     def sentence(self) -> str:
@@ -49,16 +54,19 @@ class NextStep:
         return sentence and f"{sentence}{':' if self.command else '.'}"
 
     @property
+    def call(self) -> TaskCall | None:
+        """The task and the arguments of a pvefleet command; None for any other step."""
+        return self.command if isinstance(self.command, TaskCall) else None
+
+    @property
     def arguments(self) -> tuple[str, ...]:
         """The arguments of a pvefleet command; empty for any other step."""
-        is_task = self.kind is NextStepKind.PVEFLEET
-        return tuple(shlex.split(self.command.removeprefix(PROGRAM))) if is_task else ()
+        return self.call.arguments if self.call else ()
 
     @property
     def task(self) -> str:
         """The task of a pvefleet command, such as ``guest.start``; empty for any other step."""
-        arguments = self.arguments
-        return next(iter(arguments[2:] if arguments[:1] == ("-H",) else arguments), "")
+        return self.call.task if self.call else ""
 
     @property
     def is_suggestion(self) -> bool:
@@ -68,11 +76,18 @@ class NextStep:
     @property
     def accepted_codes(self) -> tuple[str, ...]:
         """The codes of the findings that the step accepts, or tells the operator to accept."""
-        return tuple(_ACCEPT_OPTION.findall(f"{self.text} {self.command}"))
+        risks = self.call.values_of("--accept") if self.call else self.accepts
+        return tuple(risk.partition("=")[0].partition(":")[0] for risk in risks)
 
     def map(self, change: Callable[[str], str]) -> NextStep:
-        """Return the step with *change* applied to each of its texts."""
-        return NextStep(self.kind, change(self.text), change(self.command), change(self.node), change(self.condition))
+        """Return the step with *change* applied to each of its texts, and to each argument of its call."""
+        command = self.call.map(change) if self.call else change(self.command)
+        text, node, condition = change(self.text), change(self.node), change(self.condition)
+        return NextStep(self.kind, text, command, node, condition, self.accepts, self.effect)
+
+    def map_call(self, change: Callable[[TaskCall], TaskCall]) -> NextStep:
+        """Return the step with *change* applied to its call, if it has one."""
+        return replace(self, command=change(self.call)) if self.call else self
 
 
 Fix = tuple[NextStep, ...]
@@ -96,19 +111,24 @@ def hint_text(hint: Hint) -> str:
     return steps[0].text if [step.kind for step in steps] == [NextStepKind.REMARK] else fix_text(steps)
 
 
-def suggest(command: str) -> NextStep:
+def suggest(command: TaskCall) -> NextStep:
     """Return a step that runs pvefleet, and needs neither an explanation nor a condition."""
     return pvefleet_step("", command)
 
 
-def pvefleet_step(text: str, command: str, *, condition: str = "") -> NextStep:
+def pvefleet_step(text: str, command: TaskCall, *, condition: str = "") -> NextStep:
     """Return a step that runs pvefleet."""
     return NextStep(NextStepKind.PVEFLEET, text, command, "", condition)
 
 
-def native_step(text: str, command: str, *, node: str, condition: str = "") -> NextStep:
+def usage_step(usage: str) -> NextStep:
+    """Return the step that shows a task's *usage* line, which is not a command to paste."""
+    return NextStep(NextStepKind.PVEFLEET, "usage", f"{PROGRAM} {usage}")
+
+
+def native_step(text: str, command: str, *, node: str, condition: str = "", effect: Effect = "") -> NextStep:
     """Return a step that runs a native command on *node*. The *text* names that node too."""
-    return NextStep(NextStepKind.NATIVE, text, command, node, condition)
+    return NextStep(NextStepKind.NATIVE, text, command, node, condition, effect=effect)
 
 
 def manual_step(text: str, *, condition: str = "") -> NextStep:
@@ -116,9 +136,9 @@ def manual_step(text: str, *, condition: str = "") -> NextStep:
     return NextStep(NextStepKind.MANUAL, text, "", "", condition)
 
 
-def accept_step(key: str, *, condition: str) -> NextStep:
-    """Return the step that tells the operator how to accept the risk *key*, which is ``CODE`` or ``CODE:SUBJECT``."""
-    return manual_step(f"add {accept_option(key)}", condition=condition)
+def accept_step(*keys: str, condition: str) -> NextStep:
+    """Return the step that tells the operator how to accept the risks *keys*, each ``CODE`` or ``CODE:SUBJECT``."""
+    return NextStep(NextStepKind.MANUAL, f"add {' '.join(map(accept_option, keys))}", "", "", condition, keys)
 
 
 def remark(text: str) -> NextStep:
@@ -145,14 +165,9 @@ def fix_text(fix: Sequence[NextStep], *, quote: str = "") -> str:
     return text[:-1] if fix and fix[-1].command else text
 
 
-def without_acceptance(command: str) -> str:
-    """Return *command* without its ``--accept`` options. It then shows the risk instead of taking it."""
-    return _ACCEPT_OPTION.sub("", command)
-
-
 def _explain_risk(code: str) -> NextStep:
     """Return the last step of advice whose only way forward is to accept the finding *code*."""
-    return pvefleet_step("Read about the risk before you accept it", f"{PROGRAM} explain {code}")
+    return pvefleet_step("Read about the risk before you accept it", TaskCall("explain", code))
 
 
 def with_safe_end(fix: Fix) -> Fix:
@@ -172,7 +187,7 @@ def _first_actions(fix: Sequence[NextStep], code: str) -> Fix:
     for step in fix:
         if step.command and step.accepted_codes and code not in step.accepted_codes:
             # The risk belongs to the advised command, whose own refusal shows it.
-            step = replace(step, command=without_acceptance(step.command))
+            step = step.map_call(lambda call: call.without("--accept"))
         if step.accepted_codes:
             skipped += step.accepted_codes
         elif step.command:
@@ -195,6 +210,11 @@ def next_steps(fix: Sequence[NextStep], code: str = "") -> Fix:
     return (replace(step, text=f"on {step.node}"),) if step.node else actions
 
 
-def run_next(command: str) -> Fix:
-    """Return the fix that consists of the pvefleet *command* alone; no steps if *command* is empty."""
-    return (suggest(command),) if command else ()
+def run_next(command: str | None) -> Fix:
+    """Return the fix that consists of a report's next *command* alone; no steps if *command* is empty."""
+    return (NextStep(NextStepKind.PVEFLEET, "", command),) if command else ()
+
+
+def task_of(command: str) -> str:
+    """Return the task of a report's next *command*; empty if there is none, or if it is a native command."""
+    return command.task if isinstance(command, TaskCall) else ""

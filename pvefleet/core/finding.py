@@ -47,7 +47,9 @@ class Finding:
     commands: tuple[str, ...] = ()
     affected: tuple[str, ...] = ()
     advice: tuple[NextStep, ...] = ()
-    placeholders: tuple[tuple[str, str], ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
+    placeholders: tuple[tuple[str, tuple[str, ...]], ...] = field(
+        default=(), compare=False, repr=False, metadata=NOT_STORED
+    )
     """The values with which the advice was filled, so that its translation can be filled too."""
     timed_out: tuple[str, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
     """The sources on the node *subject* that timed out, if the finding has no other evidence."""

@@ -49,4 +49,9 @@ def accept_option(key: str) -> str:
 
 def off_option(node: str, *, bmc_unreachable: bool = False) -> str:
     """Return the option that states that *node*, quoted for the shell, is powered off."""
-    return f"--off {node}={shlex.quote(with_prefix(HOW_VERIFIED) if bmc_unreachable else HOW_VERIFIED)}"
+    return f"--off {node}={shlex.quote(off_placeholder(node, bmc_unreachable=bmc_unreachable)[1])}"
+
+
+def off_placeholder(node: str, *, bmc_unreachable: bool = False) -> tuple[str, str]:
+    """Return *node* with the placeholder for the statement that it is off."""
+    return node, with_prefix(HOW_VERIFIED) if bmc_unreachable else HOW_VERIFIED

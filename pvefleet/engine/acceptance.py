@@ -14,8 +14,8 @@ from pvefleet.core.findings.guest_power import GUEST_MAY_RUN_ELSEWHERE
 from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD
 from pvefleet.core.findings.snapshots import DELETION_BLOCKERS_UNKNOWN
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.subject import same_subject
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import TakenRisk
 
 SLOW_SOURCE_CODES = (TARGET_NOT_VERIFIED, REQUIRED_SOURCE_UNREAD, DELETION_BLOCKERS_UNKNOWN)
@@ -65,7 +65,7 @@ def require_valid_accepts(assessment: RiskAssessment) -> None:
     if assessment.forbidden:
         raise UsageError(
             f"{assessment.forbidden[0].key} cannot be overridden with --accept",
-            hint=pvefleet_step("fix the cause instead", f"{PROGRAM} explain {assessment.forbidden[0].code}"),
+            hint=pvefleet_step("fix the cause instead", TaskCall("explain", assessment.forbidden[0].code)),
         )
     if assessment.unmatched:
         accept = assessment.unmatched[0]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from pvefleet.core.advice import pvefleet_step
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import AWAITED, Entry, last_epoch
 from pvefleet.engine.reports.runs import CLOSED, RunReport, RunState
@@ -41,7 +41,7 @@ def with_blocker_advice(
     blocker = next((stop.blocker for stop in stops if stop.blocker), None)
     if blocker is None:
         return report
-    resume, abort = f"{PROGRAM} run.resume {report.id}", f"{PROGRAM} run.clean --run {report.id}"
+    resume, abort = TaskCall("run.resume", report.id), TaskCall("run.clean --run", report.id)
     fix = blocker.find_fix(observe(blocker.reads)) if blocker.find_fix else ()
     if not fix or fix[-1].condition:
         if report.state is RunState.PARTLY:

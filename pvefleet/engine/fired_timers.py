@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.runs.held_run import FiredTimer
 
-_UNDO = pvefleet_step("undo the run, which closes it", "run.undo {run}")
-_RESUME = pvefleet_step("resume the run to complete it", "run.resume {run}")
-_ABORT = pvefleet_step("abort the run and revert its remaining temporary settings", "run.clean --run {run}")
+_UNDO = pvefleet_step("undo the run, which closes it", TaskCall("run.undo"))
+_RESUME = pvefleet_step("resume the run to complete it", TaskCall("run.resume"))
+_ABORT = pvefleet_step("abort the run and revert its remaining temporary settings", TaskCall("run.clean --run"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,10 +68,7 @@ def closing_fix(run: str, timers: Mapping[str, FiredTimer]) -> Fix:
     outcome = next((outcome for name, outcome in _OUTCOMES.items() if name in recorded), None)
     steps = {outcome.closing: outcome.condition} if outcome else {}
     steps.setdefault(_ABORT, "If the run cannot be closed in another way")
-    return tuple(
-        pvefleet_step(step.text, f"{PROGRAM} {step.command.format(run=run)}", condition=condition)
-        for step, condition in steps.items()
-    )
+    return tuple(replace(step, condition=when).map_call(lambda call: call.plus(run)) for step, when in steps.items())
 
 
 def has_replaced_step(timers: Mapping[str, FiredTimer], step: str, nodes: Iterable[str]) -> bool:

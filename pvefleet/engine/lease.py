@@ -22,8 +22,8 @@ from pvefleet.core.fingerprint import (
     read_fingerprint,
 )
 from pvefleet.core.node import CommandResult, Node, Outcome
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import guard
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.run_context import OnNodes
@@ -70,7 +70,7 @@ class LeaseHeld(NotNow):
             f"another change has locked the cluster: run {run}{f' of {owner}' if owner else ''} (reported by {node})",
             hint=pvefleet_step(
                 "wait for that run, or end it with run.resume, run.undo or run.clean. Show its state",
-                f"{PROGRAM} run.show {run}",
+                TaskCall("run.show", run),
             ),
         )
         self.run, self.reported_by = run, node
@@ -181,7 +181,7 @@ def _foreign_lease_error(node: Node, run: str, owner: str, judgement: ClusterCom
         node.name,
         f"{node.name} holds the lease of run {run}{f' of {owner}' if owner else ''}, which is from another cluster: "
         f"{judgement.reason}",
-        hint=pvefleet_step("release the lease (this changes nothing else)", f"{PROGRAM} run.clean --run {run}"),
+        hint=pvefleet_step("release the lease (this changes nothing else)", TaskCall("run.clean --run", run)),
     )
 
 

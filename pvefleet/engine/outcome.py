@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import CLOSED, STUCK, RunState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
@@ -71,11 +71,11 @@ class Outcome(Generic[P]):
         return () if self.reverted else tuple(step for step, phase in self.phases.items() if phase == STUCK)
 
     @property
-    def resume_command(self) -> str:
+    def resume_command(self) -> TaskCall:
         """The command that resumes the run."""
-        return f"{PROGRAM} run.resume {self.run}"
+        return TaskCall("run.resume", self.run)
 
     @property
-    def abort_command(self) -> str:
+    def abort_command(self) -> TaskCall:
         """The command that aborts the run."""
-        return f"{PROGRAM} run.clean --run {self.run}"
+        return TaskCall("run.clean --run", self.run)

@@ -15,7 +15,7 @@ from pvefleet.core.findings.failover import MIGRATION_FACTS_UNREAD
 from pvefleet.core.findings.guests import IMPORT_PENDING
 from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 from pvefleet.core.findings.quorum import SPLIT_BRAIN
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import lease_storage, quorum_gains, split_brain, unreplicated_data, write_checks
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.lanes import Lane, steps_of
@@ -90,7 +90,7 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
             raise split_brain.refusal(split) from error
         if blocking := next((finding for finding in unread(()) if finding.code in _UNREAD), None):
             raise Refused(
-                f"refused, no changes were made: {blocking.message}", hint=suggest(f"{PROGRAM} cluster.check")
+                f"refused, no changes were made: {blocking.message}", hint=suggest(TaskCall("cluster.check"))
             ) from error
         raise
     found = tuple(unread(own_findings))
@@ -194,7 +194,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         idle_command = next((step.command for step in nothing.advice if step.is_suggestion), idle_command)
         hint = () if all(step.is_suggestion for step in nothing.advice) else nothing.advice
     except Unread as error:
-        refused_premise, hint = [facts.explain(error)], (suggest(f"{PROGRAM} cluster.status"),)
+        refused_premise, hint = [facts.explain(error)], (suggest(TaskCall("cluster.status")),)
     except Refused as refused:
         refused_premise, hint = [refused.message], refused.advice
     pending = [step for lane in lanes for step in _pending_consequences(lane, facts)]
@@ -213,7 +213,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     risks = assess_risks(findings, accepts, always=identity.IDENTITY_CODES)
     _require_valid_accepts(risks, tolerated)
     refusals += [f"{finding.code}:{finding.subject}" for finding in follow_ups if finding in risks.blocking]
-    explain = f"{PROGRAM} explain {refusals[0].partition(':')[0]}" if refusals else ""
+    explain = TaskCall("explain", refusals[0].partition(":")[0]) if refusals else ""
     refusals += refused_premise
     # A source that timed out once may answer on the next poll, and an import may only seem stale because its
     # replication began or ended during the poll.

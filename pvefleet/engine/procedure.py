@@ -10,7 +10,7 @@ from typing import ClassVar, Generic, TypeVar
 from pvefleet.core.advice import NextStep
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.reports.runs import Details
@@ -76,14 +76,14 @@ class Traits:
     next_task: str = ""
 
     @property
-    def status_command(self) -> str:
+    def status_command(self) -> TaskCall:
         """The command line of *status_task*."""
-        return f"{PROGRAM} {self.status_task}"
+        return TaskCall(self.status_task)
 
     @property
     def next_command(self) -> str:
         """The command line of *next_task*; empty for none."""
-        return self.next_task and f"{PROGRAM} {self.next_task}"
+        return self.next_task and TaskCall(self.next_task)
 
 
 class Procedure(ABC, Generic[P]):

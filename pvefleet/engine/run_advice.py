@@ -14,10 +14,10 @@ from pvefleet.core.advice import (
     remark,
     run_next,
     suggest,
-    without_acceptance,
+    task_of,
 )
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM, with_program_name
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import quorum_gains, unreplicated_data
 from pvefleet.engine.journal import Entry, last_epoch
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps
@@ -44,7 +44,7 @@ def diagnose(lanes: Sequence[Lane], outcome: Outcome[Any]) -> Fix:
     stuck = frozenset(outcome.stuck)
     steps = [step for step in steps_and_undo_steps(lanes) if step.id in stuck]
     causes = find_causes(steps, outcome.observe) if outcome.observe else {}
-    return tuple(replace(step, command=with_program_name(step.command)) for fix in causes.values() for step in fix)
+    return tuple(step for fix in causes.values() for step in fix)
 
 
 def find_causes(failed: Sequence[Step], observe: Callable[[Reads], ClusterFacts]) -> dict[str, Fix]:
@@ -141,7 +141,7 @@ def run_advice(
         default = ((outcome.is_open or is_repeated) and _native_repair(causes)) or default
         command = next((step.command for step in steps if step.is_suggestion), default)
     # The command's own refusal shows the risk, which the steps above say how to accept.
-    command = without_acceptance(command)
+    command = command.without("--accept") if isinstance(command, TaskCall) else command
     steps = (*causes, *leftovers, *steps, *run_next(command))
     explained = [step for step in steps if not step.is_suggestion]
     commands = {step.command for step in explained}
@@ -158,10 +158,11 @@ def without_repetition(report: RunReport, status_command: str) -> RunReport:
     if failure is None:
         return report
     is_open, last = report.state not in CLOSED, report.next_command
-    is_retry = suggest(last).task in ("run.resume", report.procedure.split()[0])
+    is_retry = task_of(last) in ("run.resume", report.procedure.split()[0])
     if not (is_retry or (is_open and last == status_command)):
         return report
-    retry, closer_look = last if is_retry else f"{PROGRAM} run.resume {report.id}", _closer_look(failure)
+    retry = last if is_retry and isinstance(last, TaskCall) else TaskCall("run.resume", report.id)
+    closer_look = _closer_look(failure)
     kept = (step for step in report.advice if not (step.is_suggestion or step.command in (retry, closer_look.command)))
     again = pvefleet_step("resume the run" if is_open else "repeat the change", retry, condition=_AFTER_FIX)
     advice = tuple(dict.fromkeys((_FAILED_AGAIN, *kept, again, closer_look)))
@@ -170,11 +171,11 @@ def without_repetition(report: RunReport, status_command: str) -> RunReport:
 
 def _closer_look(failure: StepFailure) -> NextStep:
     if failure.unreachable:
-        return pvefleet_step(f"Check the state of {listed(failure.unreachable)}", f"{PROGRAM} cluster.status")
+        return pvefleet_step(f"Check the state of {listed(failure.unreachable)}", TaskCall("cluster.status"))
     if not failure.nodes:
-        return pvefleet_step("Show all recent changes", f"{PROGRAM} cluster.changes")
+        return pvefleet_step("Show all recent changes", TaskCall("cluster.changes"))
     nodes = ",".join(failure.nodes)
-    return pvefleet_step(f"Show all recent changes on {listed(failure.nodes)}", f"{PROGRAM} cluster.changes {nodes}")
+    return pvefleet_step(f"Show all recent changes on {listed(failure.nodes)}", TaskCall("cluster.changes", nodes))
 
 
 def _native_repair(causes: Fix) -> str:
@@ -189,7 +190,7 @@ def _default_command(procedure: Procedure[Any], outcome: Outcome[Any]) -> str:
     if outcome.failed or outcome.stuck or (outcome.undone and outcome.incomplete):
         return procedure.traits.status_command
     if outcome.state is RunState.CLEANED:
-        return f"{PROGRAM} cluster.status"
+        return TaskCall("cluster.status")
     return outcome.resume_command if outcome.is_open else ""
 
 
@@ -198,5 +199,5 @@ def ways_to_close(outcome: Outcome[Any], *, has_temporary_settings: bool, can_un
     effect = "revert its temporary settings" if has_temporary_settings else "keep its changes"
     yield pvefleet_step(f"abort the run and {effect}", outcome.abort_command)
     if can_undo:
-        yield pvefleet_step("undo the run", f"{PROGRAM} run.undo {outcome.run}")
+        yield pvefleet_step("undo the run", TaskCall("run.undo", outcome.run))
     yield pvefleet_step("resume the run", outcome.resume_command)

@@ -10,7 +10,7 @@ from typing import Any
 
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, Superseded
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import (
     backups,
     journal_copies,
@@ -120,7 +120,7 @@ def _stopped_locally(error: LocalFailure, run: str) -> LocalFailure:
     """Return the error for a run that this host cannot continue. The run stays open, as if it had been killed."""
     stopped = LocalFailure(
         f"run {run} has stopped: {error.message}",
-        hint=pvefleet_step("resume it from this or another workstation", f"{PROGRAM} run.resume {run}"),
+        hint=pvefleet_step("resume it from this or another workstation", TaskCall("run.resume", run)),
     )
     stopped.exit_code = ExitCode.STOPPED_MIDWAY
     return stopped
@@ -128,7 +128,7 @@ def _stopped_locally(error: LocalFailure, run: str) -> LocalFailure:
 
 def _lease_not_released(nodes: str, run: str) -> NextStep:
     return pvefleet_step(
-        f"the lease of this run is still held on {nodes}; release it", f"{PROGRAM} run.clean --run {run}"
+        f"the lease of this run is still held on {nodes}; release it", TaskCall("run.clean --run", run)
     )
 
 
@@ -169,5 +169,5 @@ def _interrupted(scheduler: Scheduler, past: Sequence[Entry], lanes: Sequence[La
     other_way = "undo the run with run.undo" if can_undo else "abort the run with run.clean"
     return Interrupted(
         f"interrupted: run {run} is paused; commands already started on the nodes keep running, {consequence_of_pause}",
-        hint=pvefleet_step(f"{other_way}, or resume it", f"{PROGRAM} run.resume {run}"),
+        hint=pvefleet_step(f"{other_way}, or resume it", TaskCall("run.resume", run)),
     )

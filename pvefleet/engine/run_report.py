@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any, get_args
 
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import Entry, Header, run_state, step_failures, step_history, steps_with_leftovers
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps, steps_of
@@ -101,7 +101,7 @@ def _skipped_reverts(entries: Sequence[Entry], lanes: Sequence[Lane]) -> list[tu
 
 def _advice_from_steps(outcome: Outcome[Any], entries: Sequence[Entry], lanes: Sequence[Lane]) -> Iterator[NextStep]:
     """Yield the reverts that were skipped, the changes that an abort has kept, and the repairs of failed steps."""
-    show = pvefleet_step("Show what remains in place, and how to fix it", f"{PROGRAM} cluster.status")
+    show = pvefleet_step("Show what remains in place, and how to fix it", TaskCall("cluster.status"))
     for step, why in _skipped_reverts(entries, lanes):
         yield remark(f"did not {step.title}: {why}")
         yield from step.repair or (show,)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.membership import membership
 from pvefleet.model.quorum.state import split_brain_findings
@@ -26,7 +26,7 @@ def refusal(finding: Finding, *, lease_of: str = "") -> Refused:
     """Return the error for a split brain. *lease_of* is a run whose lease would block the commands of the runbook."""
     *warnings, runbook = finding.advice
     release = pvefleet_step(
-        "Release the lease of this run, which would block the runbook", f"{PROGRAM} run.clean --run {lease_of}"
+        "Release the lease of this run, which would block the runbook", TaskCall("run.clean --run", lease_of)
     )
     return Refused(
         f"refused, no changes were made: {finding.message} ({finding.code})",

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, NodeError, OutcomeUnknown, Superseded, TimedOut
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import guard
 from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import GuardStatus, StepCommands
@@ -183,6 +183,6 @@ def superseded_error(node: str, output: str) -> Superseded:
     return Superseded(
         f"this process no longer controls the run and has stopped; {node} reported: {output.strip()}",
         hint=pvefleet_step(
-            "another process took over the run, or the node lost the lease. List the runs", f"{PROGRAM} run.list"
+            "another process took over the run, or the node lost the lease. List the runs", TaskCall("run.list")
         ),
     )

@@ -10,7 +10,6 @@ A run that may still be active on another workstation is first stopped, if the o
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
@@ -18,8 +17,8 @@ from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import NotNow
 from pvefleet.core.formatting import listed
 from pvefleet.core.node import Node
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import guard, journal_copies, lease
 from pvefleet.engine.blockers import awaited_guests
 from pvefleet.engine.journal import Entry, Header, last_epoch, run_state
@@ -106,11 +105,10 @@ def borrow_lease(held: LeaseHeld, planned: Planned, context: RunContext) -> Borr
         return BorrowedLease(borrowed, holders, others != rescued, down, stopped.entries, takes_guests)
     if not down or journal_copies.is_active_locally(context.runs_dir, held.run):
         raise held
-    stated = (f" --off {node}={shlex.quote(how)}" for node, how in planned.procedure.special_hosts.stated_off)
     abort = pvefleet_step(
         f"that run may still be active, but cannot finish without {listed(down)}. Abort it, and then repeat "
         f"{planned.procedure.name}",
-        f"{PROGRAM} run.clean --run {held.run}{''.join(stated)}",
+        TaskCall("run.clean --run", held.run).stating_off(planned.procedure.special_hosts.stated_off),
     )
     covers_all_nodes = set(stopped.header.nodes) <= {*down, *(node.name for node in holders)}
     if has_no_conflict and covers_all_nodes and not stopped.closed:
@@ -188,18 +186,18 @@ def with_stopped_run(report: RunReport, borrowed: BorrowedLease, *, returned: bo
     run, state = borrowed.lease.run, "still open" if returned else "still open, but no longer holds the lease"
     if borrowed.is_awaited and report.state is RunState.DONE:
         resume = pvefleet_step(
-            f"run {run} has waited for this change and is {state}; resume it", f"{PROGRAM} run.resume {run}"
+            f"run {run} has waited for this change and is {state}; resume it", TaskCall("run.resume", run)
         )
         advice = (*(step for step in report.advice if not step.is_suggestion), resume)
         return replace(report, advice=advice, next_command=resume.command)
     if _has_taken_guests(borrowed, report):
         text = f"run {run} has lost {listed(borrowed.down)} and is {state}; abort it"
-        return replace(report, advice=(pvefleet_step(text, f"{PROGRAM} run.clean --run {run}"), *report.advice))
+        return replace(report, advice=(pvefleet_step(text, TaskCall("run.clean --run", run)), *report.advice))
     if borrowed.down:
         subject = f"run {run} has lost {listed(borrowed.down)} and"
     else:
         subject = f"run {run}" if borrowed.is_awaited else f"run {run} concerns other guests and"
-    show = pvefleet_step(f"{subject} is {state}; show it", f"{PROGRAM} run.show {run}")
+    show = pvefleet_step(f"{subject} is {state}; show it", TaskCall("run.show", run))
     return replace(report, advice=(show, *report.advice))
 
 

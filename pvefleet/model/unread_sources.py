@@ -17,7 +17,7 @@ from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_
 from pvefleet.core.findings.pmxcfs import PMXCFS_HANGS
 from pvefleet.core.findings.quorum import COROSYNC_UNRESPONSIVE
 from pvefleet.core.findings.restore_points import BACKUPS_UNLISTED
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -103,7 +103,7 @@ def require_read(facts: ClusterFacts, *paths: str) -> None:
     """Raise SourceUnread if a source at one of these attribute paths of :class:`NodeFacts` timed out."""
     for path in paths:
         if unread := _timed_out_at(facts, path):
-            hint = pvefleet_step("find the cause of the timeout", f"{PROGRAM} cluster.check")
+            hint = pvefleet_step("find the cause of the timeout", TaskCall("cluster.check"))
             raise SourceUnread(f"the report depends on {_describe_timeouts(unread)}", hint=hint)
 
 
@@ -118,7 +118,7 @@ def findings_until_unread(
     except Unread as error:
         node = facts.node_of(error.seen)
         own = list(unread_source_findings(node, (error.seen,))) if node and kind is SOURCE_UNREAD else []
-        check = (pvefleet_step("Find out why", f"{PROGRAM} cluster.status"),)
+        check = (pvefleet_step("Find out why", TaskCall("cluster.status")),)
         found += own or [kind.finding(node.name if node else "cluster", facts.explain(error), fix=check)]
     return found
 

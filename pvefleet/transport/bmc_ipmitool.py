@@ -12,7 +12,7 @@ from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.inventory import BmcEntry
 from pvefleet.core.ipmi_sel import LIST_EVENTS, READ_CLOCK, parse_sel
 from pvefleet.core.node import CommandResult
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.transport.local import LocalNode
 
 _TIMEOUT = 12.0
@@ -93,7 +93,7 @@ class IpmitoolBmc:
             self._run("chassis", "power", action)
         except TimedOut as error:
             message = f"the power command to the BMC of {self.node} timed out; it may or may not have taken effect"
-            hint = pvefleet_step("check the power state", f"{PROGRAM} node.power {self.node} status")
+            hint = pvefleet_step("check the power state", TaskCall("node.power", self.node, "status"))
             raise OutcomeUnknown(self.node, message, hint=hint) from error
 
     def _session_options(self) -> list[str]:

@@ -18,7 +18,7 @@ from pvefleet.core.advice import Hint, pvefleet_step
 from pvefleet.core.bmc import SLOW_BMC_HINT, BmcError, BmcEvent, BmcLog, BmcMachine, BmcUnreachable, Power, PowerReading
 from pvefleet.core.errors import OutcomeUnknown
 from pvefleet.core.inventory import BmcEntry
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.transport import http_request
 from pvefleet.transport.debug_log import call_logged
 from pvefleet.transport.local_failure import raise_if_local
@@ -221,7 +221,7 @@ class RedfishBmc:
                     f"the BMC of {self.node} did not confirm the power command ({error.reason}); "
                     "it may or may not have taken effect"
                 )
-                check = pvefleet_step("check the power state", f"{PROGRAM} node.power {self.node} status")
+                check = pvefleet_step("check the power state", TaskCall("node.power", self.node, "status"))
                 raise OutcomeUnknown(self.node, message, hint=check) from error
             raise_if_local(error)
             raise self._request_error(error) from error

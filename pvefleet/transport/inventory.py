@@ -24,7 +24,7 @@ from pvefleet.core.inventory import (
     Standby,
 )
 from pvefleet.core.node_name import names_in_cluster
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.transport.addresses import SSH_PORT, check_port, parse_endpoint
 from pvefleet.transport.hosts_schema import BmcTable, ClusterTable, HostsTable, NodeTable, check_value, decode
 from pvefleet.transport.node_selection import name_hint
@@ -70,7 +70,7 @@ def _parse(path: Path) -> dict[str, Any]:
     except UsageError as error:
         missing = isinstance(error.__cause__, FileNotFoundError)
         create = pvefleet_step(
-            "set PVEFLEET_HOSTS to an existing file, or create the file", f"{PROGRAM} cluster.discover ADDRESS"
+            "set PVEFLEET_HOSTS to an existing file, or create the file", TaskCall("cluster.discover ADDRESS")
         )
         hint = create if missing else error.advice
         raise InventoryError(error.message, hint=hint) from error

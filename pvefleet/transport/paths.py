@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import InventoryError, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 
 if TYPE_CHECKING:
     from pvefleet.transport.environment import Environment
@@ -40,7 +40,7 @@ def require_hosts_toml(environment: Environment) -> Path:
         return found
     raise InventoryError(
         f"no hosts.toml (the list of nodes) was found in {' or '.join(map(str, _search_directories()))}",
-        hint=pvefleet_step("create it from any reachable node", f"{PROGRAM} cluster.discover ADDRESS"),
+        hint=pvefleet_step("create it from any reachable node", TaskCall("cluster.discover ADDRESS")),
     )
 
 

@@ -18,6 +18,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.core.findings.failover import DATA_LOSS_EXCEEDS_RPO
 from pvefleet.core.findings.node import NODE_DOWN
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
 from tests.support.advice_rules import plugin
 from tests.support.advice_rules.recorder import check_last_line, expect_violations
@@ -56,9 +57,9 @@ def test_no_step_of_the_catalog_mixes_an_acceptance_with_a_safe_command() -> Non
 
 
 def test_next_line_drops_the_acceptance_of_another_finding_from_the_advised_command() -> None:
-    unlock = suggest("pvefleet guest.unlock 100 --accept SNT-W-0013='will repeat the rollback' --yes")
+    unlock = suggest(TaskCall("guest.unlock 100 --accept", "SNT-W-0013=will repeat the rollback", "--yes"))
 
-    assert next_step([NODE_DOWN.finding("pve02", "", fix=(unlock,))]) == (suggest("fab guest.unlock 100 --yes"),)
+    assert next_step([NODE_DOWN.finding("pve02", "", fix=(unlock,))]) == (suggest(TaskCall("guest.unlock 100 --yes")),)
 
 
 @pytest.mark.parametrize(
@@ -108,7 +109,7 @@ def test_rules_detect_merged_findings_that_share_a_different_fix(monkeypatch: py
 
     with expect_violations() as violations:
         for node, task in (("pve01", "node.evidence"), ("pve02", "node.why")):
-            NODE_DOWN.finding(node, f"{node} is down", fix=(pvefleet_step("Check", f"pvefleet {task} {node}"),))
+            NODE_DOWN.finding(node, f"{node} is down", fix=(pvefleet_step("Check", TaskCall(task, node)),))
 
     assert [found.partition(",")[0] for found in violations] == ["NOD-E-0001: pve02 is given the fix of pve01"]
 

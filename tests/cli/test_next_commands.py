@@ -17,6 +17,7 @@ from pvefleet.cli.runs import resume_run
 from pvefleet.core.advice import run_next
 from pvefleet.core.errors import Refused
 from pvefleet.core.findings.failover import DATA_LOSS_EXCEEDS_RPO
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
 from pvefleet.features.corosync.restart_corosync import RestartCorosync
 from pvefleet.features.runbooks.run_command import run_runbook
@@ -86,7 +87,8 @@ def test_suggested_accept_command_keeps_the_options_that_limit_a_failover() -> N
 
 def test_statement_that_a_node_is_off_is_offered_for_a_resume_but_is_not_in_the_next_command() -> None:
     run = RunReport("r", "lab", "guest.failover", RunState.PAUSED, "me", "", ())
-    paused = replace(run, next_command="fab run.resume r", advice=run_next("fab run.resume r"))
+    resume = TaskCall("run.resume r")
+    paused = replace(run, next_command=resume, advice=run_next(resume))
 
     report = resumable_without_terminal(paused, "pve02 is off")
 
@@ -98,4 +100,4 @@ def test_statement_that_a_node_is_off_is_offered_for_a_resume_but_is_not_in_the_
 
 
 def test_wizard_command_is_not_suggested_for_repeating_a_change_that_it_started() -> None:
-    assert typed_command(["fab", "ha.wizard"], "ha.add") == ""
+    assert typed_command(["fab", "ha.wizard"], "ha.add") is None

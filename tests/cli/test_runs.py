@@ -22,6 +22,7 @@ from pvefleet.core.errors import Refused, Unreachable, UnreachableReason, UsageE
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header
@@ -39,7 +40,7 @@ from pvefleet.transport.local import LocalNode
 from tests.support.in_memory.world import World
 
 NAMES = ("pve01", "pve02")
-TO_STATUS = run_next("fab cluster.status")
+TO_STATUS = run_next(TaskCall("cluster.status"))
 
 
 class DirectoryNode(LocalNode):

@@ -19,13 +19,14 @@ from pvefleet.core.advice import (
     remark,
 )
 from pvefleet.core.findings.quorum import QUORUM_LOST
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import RunReport, RunState
 
 CAUTION = remark("Do not force quorum")
 CABLE = manual_step("Repair the cable")
 PING = native_step("Test the link on pve02", "ping -c 3 10.0.0.1", node="pve02")
-STATUS = pvefleet_step("Check the cluster", "fab cluster.status")
-FAILOVER = pvefleet_step("fail over", "fab -H pve01 guest.failover pve02", condition="If pve02 stays down")
+STATUS = pvefleet_step("Check the cluster", TaskCall("cluster.status"))
+FAILOVER = pvefleet_step("fail over", TaskCall("-H pve01 guest.failover pve02"), condition="If pve02 stays down")
 
 
 @pytest.mark.parametrize(

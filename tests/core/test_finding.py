@@ -2,13 +2,14 @@
 
 from pvefleet.core.advice import fix_parts, native_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 KIND = Kind(
     "NOD-E-9999",
     "node is slow",
     "The node responds slowly.",
     native_step("Check the uptime on {subject}", "uptime", node="{subject}"),
-    pvefleet_step("Then drain the node", "pvefleet node.drain {subject}"),
+    pvefleet_step("Then drain the node", TaskCall("node.drain {subject}")),
 )
 
 

@@ -12,6 +12,7 @@ import pytest
 from pvefleet.core.advice import remark, suggest
 from pvefleet.core.errors import ExitCode, LocalFailure
 from pvefleet.core.finding import Finding
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
@@ -78,7 +79,7 @@ def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: 
                 yield remark("keep pve03 powered off")
             if outcome.incomplete:
                 yield remark(f"acted: {', '.join(sorted(outcome.acted))}")
-                yield suggest("fab node.undrain pve01")
+                yield suggest(TaskCall("node.undrain pve01"))
 
     site = stage.process("first").run_context()
     report = runs.start(planning.plan(Scripted(), site.observe(Scripted.reads), ()), site, "20261121-032104-0001")

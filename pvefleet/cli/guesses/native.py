@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from itertools import takewhile
 
 from pvefleet.core.advice import Fix, pvefleet_step
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 
 _GUEST_COMMANDS = {
     "list": "guest.list",
@@ -94,7 +94,7 @@ def native_hint(tokens: Sequence[str]) -> Fix:
         words = [word for word in native.split() if not word.isupper()]
         if list(tokens[: len(words)]) == words:
             return _equivalent(own.split(), native.split()[len(words) :], tokens[len(words) :])
-    command = f"{PROGRAM} cluster.exec NODE -- {shlex.join(tokens)}"
+    command = TaskCall("cluster.exec NODE --", *tokens)
     return (pvefleet_step("to run the native command on a node", command),)
 
 
@@ -102,10 +102,10 @@ def _equivalent(own: Sequence[str], parameters: Sequence[str], typed: Sequence[s
     values = dict(zip(parameters, takewhile(lambda token: not token.startswith("-"), typed), strict=False))
     if "GUEST" in values:  # ha-manager names a guest vm:100 or ct:100.
         values["GUEST"] = values["GUEST"].rpartition(":")[2]
-    command = f"{PROGRAM} {shlex.join(values.get(word, word) for word in own)}"
+    command = TaskCall("", *(values.get(word, word) for word in own))
     if untranslated := typed[len(values) :]:
         return (
             pvefleet_step(f"without {shlex.join(untranslated)}, the equivalent command is", command),
-            pvefleet_step("to list its options", f"{PROGRAM} help {own[0]}"),
+            pvefleet_step("to list its options", TaskCall("help", own[0])),
         )
     return (pvefleet_step("the equivalent command is", command),)

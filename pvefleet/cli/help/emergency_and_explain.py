@@ -10,7 +10,7 @@ from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.finding import Severity
 from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.core.findings.kind import Kind
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +22,7 @@ class EmergencyCommand:
 
 
 _EMERGENCY_COMMANDS = tuple(
-    EmergencyCommand(f"{PROGRAM} {command}", purpose)
+    EmergencyCommand(TaskCall(command), purpose)
     for command, purpose in (
         ("cluster.status", "show quorum, node states and next steps"),
         ("runbook.list", "find the runbook for the current fault"),
@@ -106,7 +106,7 @@ def explain_code(code: str) -> ExplainReport:
         hint = (
             f"did you mean {similar[0]}?"
             if similar
-            else pvefleet_step("a prefix lists all matching codes", f"{PROGRAM} explain QUO")
+            else pvefleet_step("a prefix lists all matching codes", TaskCall("explain QUO"))
         )
         raise UsageError(f"unknown finding code {code!r}", hint=hint)
     return ExplainReport(tuple(map(_describe_kind, kinds)))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, TextIO
 
 from rich.console import Console, ConsoleOptions, RenderResult
@@ -13,7 +13,7 @@ from rich.table import Table
 from rich.text import Text
 from rich.theme import Theme
 
-from pvefleet.cli.views.cluster_selection import with_cluster_selection
+from pvefleet.cli.views.cluster_selection import with_cluster_selection, with_selection_in
 from pvefleet.cli.views.next_line import split_next_line
 from pvefleet.cli.views.output import PARENT_CLUSTER
 from pvefleet.cli.views.untrusted_text import sanitized
@@ -158,7 +158,7 @@ def print_command(command: str, console: Console, *, lead: str = "  ", style: st
 
 def print_steps(lead: str, steps: Fix, console: Console, *, style: str = "hint", own_line: bool = False) -> None:
     """Print *steps*. A command gets its own line if asked to, or if the whole text does not fit on one line."""
-    steps = tuple(replace(step, command=with_cluster_selection(step.command)) for step in steps)
+    steps = with_selection_in(steps)
     parts, text = fix_parts(steps), fix_text(steps)
     if parts and parts[-1][1] and (len(parts) == 1 or (not own_line and len(lead) + len(text) <= console.width)):
         print_command(text, console, lead=lead, style=style)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
@@ -169,12 +168,14 @@ def _fix_for_all(group: Sequence[Finding]) -> Fix | None:
     first = group[0]
     if all(finding.fix == first.fix for finding in group):
         return first.advice
-    hosts = list(dict.fromkeys(shlex.quote(_name(finding)) for finding in group))
-    all_hosts = f"-H {','.join(hosts[:_MAX_HOSTS])} "
+    all_hosts = ",".join(list(dict.fromkeys(map(_name, group)))[:_MAX_HOSTS])
 
     def for_all_hosts(finding: Finding) -> Fix:
-        host = f"-H {shlex.quote(_name(finding))} "
-        return tuple(replace(step, command=step.command.replace(host, all_hosts)) for step in finding.advice)
+        own = ("-H", _name(finding))
+        return tuple(
+            step.map_call(lambda call: call.on(all_hosts) if call.arguments[:2] == own else call)
+            for step in finding.advice
+        )
 
     fix = for_all_hosts(first)
     return fix if all(for_all_hosts(finding) == fix for finding in group) else None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -117,8 +116,9 @@ def _of_evidence(report: EvidenceReport) -> Headline:
     proof = report.proof
     if proof.suffices:
         # This report journals no statement, so the failover needs it again.
-        off = f" --off {proof.node}={shlex.quote(report.stated_reason)}" if report.stated_reason else ""
-        step = failover_command(proof.node) + off
+        step = failover_command(proof.node).stating_off(
+            [(proof.node, report.stated_reason)] if report.stated_reason else ()
+        )
         return Headline(Health.OK, report.cluster, f"{proof.node} is confirmed down", next=run_next(step))
     health = Health.CRITICAL if proof.alive else Health.WARNING
     text = proof.findings[0].message if proof.findings else f"{proof.node} is not confirmed down"

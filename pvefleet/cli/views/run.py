@@ -26,8 +26,8 @@ from pvefleet.core.advice import run_next
 from pvefleet.core.finding import Severity
 from pvefleet.core.findings.catalogue import kind_by_code, requires_subject_to_accept
 from pvefleet.core.formatting import count, duration, in_parentheses, listed, span
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.packages import NodePackages
 from pvefleet.engine.reports.run_list import RunListReport, RunRow
 from pvefleet.engine.reports.runs import (
@@ -198,8 +198,10 @@ def _merged_commands(commands: Sequence[str]) -> list[tuple[list[str], str]]:
 def _print_refusal(report: PlanReport, console: Console) -> None:
     """Print that the plan would be refused. The findings that block it are printed above, and only named here."""
     print_labeled("refused: ", "bad", Text(refusal(report)), console)
-    if flags := accept_flags(report):
-        print_command(flags, console, lead="to accept the risk, add: ")
+    if risks := risks_to_accept(report):
+        print_command(
+            " ".join(accept_option(shlex.quote(risk)) for risk in risks), console, lead="to accept the risk, add: "
+        )
 
 
 def refusal(report: PlanReport) -> str:
@@ -211,16 +213,16 @@ def refusal(report: PlanReport) -> str:
     return "; ".join((*reasons, *others[:_REASONS_SHOWN], *more))
 
 
-def accept_flags(report: PlanReport) -> str:
-    """Return the options with which a refused plan would run; empty unless only acceptable risks block it."""
+def risks_to_accept(report: PlanReport) -> list[str]:
+    """Return the risks with which a refused plan would run; none unless only acceptable risks block it."""
     refusing = report.blocking_findings
     if len(report.refusals) != len(refusing) or not all(finding.acceptable for finding in refusing):
-        return ""
+        return []
     keys = (
         f"{finding.code}:{finding.subject}" if requires_subject_to_accept(finding.code) else finding.code
         for finding in refusing
     )
-    return " ".join(accept_option(shlex.quote(key)) for key in dict.fromkeys(keys))
+    return list(dict.fromkeys(keys))
 
 
 def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
@@ -405,7 +407,7 @@ def print_runs(report: RunListReport, console: Console) -> None:
     for line in report.asides:
         print_advice("note: ", line, console, style="warn")
     open_run = next((row.id for row in report.runs if row.state not in CLOSED), "")
-    print_next_steps(run_next(open_run and f"{PROGRAM} run.show {open_run}"), console)
+    print_next_steps(run_next(open_run and TaskCall("run.show", open_run)), console)
 
 
 def print_note(report: RunNoteReport, console: Console) -> None:

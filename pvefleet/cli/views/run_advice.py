@@ -9,7 +9,8 @@ from rich.text import Text
 
 from pvefleet.cli.views.console import print_advice, print_next_steps
 from pvefleet.cli.views.output import PARENT_CLUSTER
-from pvefleet.core.advice import Fix, NextStepKind, run_next, suggest
+from pvefleet.core.advice import Fix, NextStepKind, run_next, task_of
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import RunReport, RunState, ShownRun
 
 
@@ -20,7 +21,7 @@ def is_resumed_by_runbook(report: RunReport) -> bool:
     """
     if PARENT_CLUSTER.get() != report.cluster or isinstance(report, ShownRun):
         return False
-    arguments = suggest(report.next_command).arguments
+    arguments = report.next_command.arguments if isinstance(report.next_command, TaskCall) else ()
     options = {argument for argument in arguments if argument.startswith("--")}
     return arguments[:2] == ("run.resume", report.id) and options <= {"--yes", "--confirm"}
 
@@ -50,7 +51,7 @@ def _next_step(report: RunReport) -> Fix:
     """Return the step of the ``next:`` line. A resume that needs a manual repair first says so in that line."""
     steps = run_next(report.next_command)
     repairs = [step for step in report.advice if step.kind is NextStepKind.MANUAL and not step.condition]
-    if not (report.failures and repairs and suggest(report.next_command).task == "run.resume"):
+    if not (report.failures and repairs and task_of(report.next_command) == "run.resume"):
         return steps
     condition = "After the manual step above" if len(repairs) == 1 else "After the manual steps above"
     return tuple(replace(step, condition=condition) for step in steps)

@@ -15,6 +15,7 @@ from typing import Any, TypeVar, cast
 
 from pvefleet.cli.views.local_time import with_local_times
 from pvefleet.core.formatting import one_line
+from pvefleet.core.task_call import TaskCall
 
 T = TypeVar("T")
 
@@ -39,6 +40,8 @@ def _sanitized(value: Any, *, verbatim: bool) -> Any:
     kind: Any = type(value)
     if kind is str:
         return one_line(value if verbatim else with_local_times(value))
+    if kind is TaskCall:
+        return value if value.isprintable() else value.map(one_line)
     if kind in (tuple, list):
         items = [_sanitized(item, verbatim=verbatim) for item in value]
         return value if all(map(is_, value, items)) else kind(items)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 ACME_ORDER_UNTESTED = Kind(
     "ACM-W-0001",
@@ -12,9 +13,9 @@ ACME_ORDER_UNTESTED = Kind(
     "that domain. The staging directory is meant for testing, and this node has no staging or production certificate "
     "for these domains yet.",
     pvefleet_step(
-        "register one first", "pvefleet cluster.acme-register MAIL", condition="If you have no staging account"
+        "register one first", TaskCall("cluster.acme-register MAIL"), condition="If you have no staging account"
     ),
-    pvefleet_step("Then test the order", "pvefleet -H {subject} cluster.acme-order --account {account} {domains}"),
+    pvefleet_step("Then test the order", TaskCall("-H {subject} cluster.acme-order --account {account} {domains}")),
     acceptable=True,
 )
 
@@ -24,7 +25,7 @@ ACME_ACCOUNT_OR_PLUGIN_MISSING = Kind(
     "The node's ACME settings refer to an account or plugin that the cluster does not have, so all certificate orders "
     "and renewals fail.",
     manual_step("Order the certificate with an existing account and plugin"),
-    pvefleet_step("List them", "pvefleet cluster.acme-status"),
+    pvefleet_step("List them", TaskCall("cluster.acme-status")),
     acceptable=True,
 )
 
@@ -36,7 +37,7 @@ ACME_ORDER_FAILED = Kind(
     manual_step("Fix the error shown in the evidence"),
     pvefleet_step(
         "Then order the certificate again",
-        "pvefleet -H {subject} cluster.acme-order",
+        TaskCall("-H {subject} cluster.acme-order"),
     ),
     acceptable=True,
 )

@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import manual_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 BLACK_BOX_GUEST_STATES = Kind(
     "AGT-I-0001",
@@ -11,7 +12,7 @@ BLACK_BOX_GUEST_STATES = Kind(
     remark("No action is needed"),
     pvefleet_step(
         "Any report can be read from the black box, for example the guest list",
-        "pvefleet node.ssh {node} -- /usr/local/sbin/pvefleet guest.list --offline {file}",
+        TaskCall("node.ssh {node} -- /usr/local/sbin/pvefleet guest.list --offline {file}"),
     ),
     routine=True,
 )
@@ -21,7 +22,7 @@ AGENT_VERSION_DIFFERS = Kind(
     "agent has a different pvefleet version",
     "Commands typed on the node's console use the pvefleet version that is installed on the node. An older version "
     "may be unable to resume a run that a newer version started.",
-    pvefleet_step("Install this version on {subject}", "pvefleet node.install {subject}"),
+    pvefleet_step("Install this version on {subject}", TaskCall("node.install {subject}")),
 )
 
 BLACK_BOX_STALE = Kind(
@@ -32,7 +33,7 @@ BLACK_BOX_STALE = Kind(
     "journal of the unit pvefleet-blackbox.",
     pvefleet_step(
         "Reinstall the agent, which starts the timer and reports why the black box cannot be written",
-        "pvefleet node.install {subject}",
+        TaskCall("node.install {subject}"),
     ),
 )
 
@@ -42,7 +43,7 @@ ALERT_DELIVERY_FAILS = Kind(
     "The agent's last attempt to use this alert channel failed. Alerts for the webhook, mail and the command stay "
     "queued and are retried.",
     manual_step("Repair the receiver, or correct alerts.toml and install the agent again"),
-    pvefleet_step("Then send a test", "pvefleet node.test-alert"),
+    pvefleet_step("Then send a test", TaskCall("node.test-alert")),
 )
 
 ALERTS_UNTESTED = Kind(
@@ -50,7 +51,7 @@ ALERTS_UNTESTED = Kind(
     "alerts have never been delivered",
     "Nothing has been delivered with the current alert settings, so a wrong URL or a firewall could go unnoticed "
     "until an outage.",
-    pvefleet_step("Send a test from every node, and check that it arrives", "pvefleet node.test-alert"),
+    pvefleet_step("Send a test from every node, and check that it arrives", TaskCall("node.test-alert")),
 )
 
 ALERTS_MISSING = Kind(
@@ -58,7 +59,7 @@ ALERTS_MISSING = Kind(
     "node has no alert settings",
     "Other nodes have alert settings, but this node's agent has none. It sends no alerts when it records the cluster "
     "or is isolated.",
-    pvefleet_step("Install the agent from the workstation that has alerts.toml", "pvefleet node.install {nodes}"),
+    pvefleet_step("Install the agent from the workstation that has alerts.toml", TaskCall("node.install {nodes}")),
 )
 
 ALERTS_DROPPED = Kind(
@@ -67,5 +68,5 @@ ALERTS_DROPPED = Kind(
     "In the last 24 hours, the agent discarded alerts because its queue was full or the receiver repeatedly rejected "
     "them as invalid.",
     manual_step("Check the receiver's log"),
-    pvefleet_step("A successful test clears this finding", "pvefleet node.test-alert"),
+    pvefleet_step("A successful test clears this finding", TaskCall("node.test-alert")),
 )

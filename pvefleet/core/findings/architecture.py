@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 TWO_NODES_WITHOUT_QDEVICE = Kind(
     "ARC-W-0001",
@@ -12,7 +13,7 @@ TWO_NODES_WITHOUT_QDEVICE = Kind(
     "started.",
     pvefleet_step(
         "Add a third vote with a QDevice on a host outside the cluster (replace IP with its address)",
-        "pvefleet cluster.qdevice-setup IP --install",
+        TaskCall("cluster.qdevice-setup IP --install"),
     ),
     acceptable=True,
 )
@@ -24,7 +25,7 @@ EVEN_VOTES = Kind(
     "failures than it would with one node fewer.",
     pvefleet_step(
         "Add a node, or add a QDevice on a host outside the cluster (replace IP with its address)",
-        "pvefleet cluster.qdevice-setup IP --install",
+        TaskCall("cluster.qdevice-setup IP --install"),
     ),
     acceptable=True,
 )
@@ -34,7 +35,7 @@ SINGLE_LINK = Kind(
     "only one corosync link",
     "Corosync has no redundant link, so the failure of a single switch, cable or address can cause a loss of quorum.",
     manual_step('Add an address on a second network to each node\'s "links" in hosts.toml'),
-    pvefleet_step("Then add the link to the running cluster", "pvefleet cluster.add-link --link {link}"),
+    pvefleet_step("Then add the link to the running cluster", TaskCall("cluster.add-link --link {link}")),
     acceptable=True,
 )
 
@@ -45,7 +46,7 @@ QDEVICE_VOTES_MISMATCH = Kind(
     "are nodes. With any other setting, the QDevice has either too much influence on quorum or none.",
     pvefleet_step(
         "Remove the QDevice, and set it up again when the cluster has an even number of nodes",
-        "pvefleet cluster.qdevice-remove",
+        TaskCall("cluster.qdevice-remove"),
     ),
     acceptable=True,
 )
@@ -55,7 +56,7 @@ UNUSUALLY_MANY_NODES = Kind(
     "unusually large cluster",
     "There is no fixed limit, but a cluster of more than about 30 nodes needs a very reliable, low-latency network.",
     manual_step("Consider splitting the cluster instead of adding nodes"),
-    pvefleet_step("Monitor link latency and corosync retransmits", "pvefleet cluster.check --only LNK-W-0005"),
+    pvefleet_step("Monitor link latency and corosync retransmits", TaskCall("cluster.check --only LNK-W-0005")),
     acceptable=True,
 )
 
@@ -66,7 +67,7 @@ TIMEOUTS_NEAR_HA_LIMIT = Kind(
     "sum is close to the 60 s after which the HA watchdog resets a node.",
     pvefleet_step(
         "Reduce the time that each node adds to the token timeout",
-        "pvefleet cluster.set-totem --set token= --set token_coefficient=125 --set consensus= --plan",
+        TaskCall("cluster.set-totem --set token= --set token_coefficient=125 --set consensus= --plan"),
     ),
     acceptable=True,
 )
@@ -77,6 +78,6 @@ NO_DEDICATED_COROSYNC_NETWORK = Kind(
     "All corosync links use bridges that also carry guest traffic. If guests saturate them, corosync loses packets, "
     "and a node with active HA resources that loses quorum fences itself.",
     manual_step('Add an address on a network without guest traffic to each node\'s "links" in hosts.toml'),
-    pvefleet_step("Then add the link", "pvefleet cluster.add-link --link {link}"),
+    pvefleet_step("Then add the link", TaskCall("cluster.add-link --link {link}")),
     acceptable=True,
 )

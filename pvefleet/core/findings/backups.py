@@ -3,6 +3,7 @@
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 _ADD_JOB = (
     manual_step("Add the guests to a backup job, or to backup_exempt in hosts.toml"),
@@ -85,7 +86,7 @@ BACKUP_EXEMPTION_IGNORED = Kind(
     "A term that matches no guest is ignored. If the selector is invalid or that term is an exclusion, no guest is "
     "exempt.",
     manual_step("Correct backup_exempt in hosts.toml"),
-    pvefleet_step("List the guests", "pvefleet guest.list"),
+    pvefleet_step("List the guests", TaskCall("guest.list")),
 )
 
 KEY_NOT_EXPORTED = Kind(
@@ -97,7 +98,7 @@ KEY_NOT_EXPORTED = Kind(
     "elsewhere: each backup then holds a copy of the key, which that private key decrypts.",
     pvefleet_step(
         "Download the key, and keep the file and its passphrase outside the cluster",
-        "pvefleet cluster.backup --to ~/pve-backups --with-secrets",
+        TaskCall("cluster.backup --to ~/pve-backups --with-secrets"),
     ),
 )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 KERNEL_INCOMPLETE = Kind(
     "BOT-E-0001",
@@ -160,7 +161,7 @@ DATASET_STAYS_LOCKED = Kind(
     "encrypted datasets may stay locked after the boot",
     "A boot discards ZFS keys. Guests cannot start on the datasets or migrate to them until the keys are loaded.",
     pvefleet_step(
-        "load the keys", "pvefleet runbook.run encrypted-datasets --set node={subject}", condition="After the boot"
+        "load the keys", TaskCall("runbook.run encrypted-datasets --set node={subject}"), condition="After the boot"
     ),
 )
 

@@ -3,6 +3,7 @@
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 CEPH_NEEDS_NODE = Kind(
     "CEP-E-0001",
@@ -32,7 +33,7 @@ OSD_DOWN = Kind(
     "The OSD's node is running, so the disk or the OSD daemon has failed. The data on the OSD has one replica fewer "
     "until Ceph has recovered.",
     pvefleet_step(
-        "Follow the runbook for a failed Ceph disk", "pvefleet runbook.show ceph-dead-disk --set osd={subject}"
+        "Follow the runbook for a failed Ceph disk", TaskCall("runbook.show ceph-dead-disk --set osd={subject}")
     ),
 )
 
@@ -41,7 +42,7 @@ OSDS_DOWN_WITH_NODE = Kind(
     "Ceph OSDs are down together with their node",
     "The data on these OSDs has one replica fewer. After ten minutes Ceph rebuilds the missing replicas, provided "
     "that enough other nodes are available.",
-    pvefleet_step("Follow the runbook for a failed Ceph node", "pvefleet runbook.show ceph-dead-host"),
+    pvefleet_step("Follow the runbook for a failed Ceph node", TaskCall("runbook.show ceph-dead-host")),
 )
 
 CEPH_FULL = Kind(
@@ -49,7 +50,7 @@ CEPH_FULL = Kind(
     "Ceph is full or nearly full",
     "Ceph may be unable to recover from a disk failure. A single full OSD blocks all writes to its pools, and "
     "guests with disks in those pools hang.",
-    pvefleet_step("Follow the runbook for a full Ceph cluster", "pvefleet runbook.show ceph-full"),
+    pvefleet_step("Follow the runbook for a full Ceph cluster", TaskCall("runbook.show ceph-full")),
 )
 
 NO_MONITOR_QUORUM = Kind(
@@ -62,7 +63,7 @@ NO_MONITOR_QUORUM = Kind(
     ),
     pvefleet_step(
         "follow the runbook for Ceph without monitor quorum",
-        "pvefleet runbook.show ceph-no-quorum",
+        TaskCall("runbook.show ceph-no-quorum"),
         condition="If Ceph still does not respond",
     ),
 )
@@ -94,7 +95,7 @@ PGS_INACTIVE = Kind(
     "Ceph placement groups are inactive",
     "Too few OSDs with current data are up. Guests hang when they access the data in these placement groups. Do not "
     "destroy an OSD that is down: it may hold the only current replica.",
-    pvefleet_step("Follow the runbook for inactive placement groups", "pvefleet runbook.show ceph-inactive-pgs"),
+    pvefleet_step("Follow the runbook for inactive placement groups", TaskCall("runbook.show ceph-inactive-pgs")),
 )
 
 PGS_DAMAGED = Kind(
@@ -102,7 +103,7 @@ PGS_DAMAGED = Kind(
     "Ceph placement groups are damaged",
     "A scrub has found replicas that differ or cannot be read, usually because a disk is failing.",
     pvefleet_step(
-        "Follow the runbook for inconsistent placement groups", "pvefleet runbook.show ceph-inconsistent-pgs"
+        "Follow the runbook for inconsistent placement groups", TaskCall("runbook.show ceph-inconsistent-pgs")
     ),
 )
 
@@ -118,7 +119,7 @@ WRITES_BLOCKED = Kind(
     "Ceph is full and blocks writes",
     "An OSD has reached the full ratio, or a pool its quota. Guests with disks in the affected pools hang when they "
     "write.",
-    pvefleet_step("Follow the runbook for a full Ceph cluster", "pvefleet runbook.show ceph-full"),
+    pvefleet_step("Follow the runbook for a full Ceph cluster", TaskCall("runbook.show ceph-full")),
 )
 
 PGS_DEGRADED = Kind(
@@ -134,7 +135,7 @@ REBOOT_CANNOT_FINISH = Kind(
     "After each reboot, the run waits for all monitors and for clean placement groups. Unless this fault clears by "
     "itself, the run stops there, with the noout flag set.",
     manual_step("Repair Ceph first, or wait until it has recovered"),
-    pvefleet_step("Check its state", "pvefleet cluster.check"),
+    pvefleet_step("Check its state", TaskCall("cluster.check")),
     acceptable=True,
 )
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 CERTIFICATE_EXPIRES_SOON = Kind(
     "CRT-W-0001",
     "certificate expires soon",
     "The certificate expires within 30 days. For a node certificate (pve-ssl.pem), the threshold is 13 days, because "
     "Proxmox VE should have renewed it automatically two weeks before it expires.",
-    pvefleet_step("Renew the node certificate", "pvefleet -H {subject} cluster.renew-certs"),
+    pvefleet_step("Renew the node certificate", TaskCall("-H {subject} cluster.renew-certs")),
     acceptable=True,
 )
 
@@ -21,7 +22,7 @@ CERTIFICATE_EXPIRED = Kind(
     "The certificate has expired or expires within 7 days. An expired certificate breaks joins, API access and "
     "consoles. For a node certificate (pve-ssl.pem), this means that the pve-daily-update timer has failed to renew "
     "it.",
-    pvefleet_step("Renew the node certificate", "pvefleet -H {subject} cluster.renew-certs"),
+    pvefleet_step("Renew the node certificate", TaskCall("-H {subject} cluster.renew-certs")),
     acceptable=True,
 )
 
@@ -45,7 +46,7 @@ CA_EXPIRES_SOON = Kind(
     "than 14 days remain. From then on, nodes cannot join and node certificates are not renewed.",
     pvefleet_step(
         "Create a new CA and new certificates for all nodes, which changes all fingerprints",
-        "pvefleet cluster.renew-certs --authority",
+        TaskCall("cluster.renew-certs --authority"),
     ),
     acceptable=True,
 )
@@ -64,7 +65,7 @@ CERTIFICATE_NOT_SIGNED_BY_CA = Kind(
     "node certificate is not signed by the cluster CA",
     "The certificate was issued by a previous CA or by another cluster. Other nodes do not trust it, and Proxmox VE "
     "does not renew it.",
-    pvefleet_step("Issue a new node certificate", "pvefleet -H {subject} cluster.renew-certs"),
+    pvefleet_step("Issue a new node certificate", TaskCall("-H {subject} cluster.renew-certs")),
     acceptable=True,
 )
 
@@ -89,7 +90,7 @@ PRIVATE_KEY_UNUSABLE = Kind(
     "Proxmox VE silently creates a new CA when pveproxy starts or a certificate is renewed. Without the other keys, "
     "the web interface, its logins, or SSH between the nodes fail.",
     manual_step("Restore the key from a backup, or create a new pair"),
-    pvefleet_step("", "pvefleet -H {subject} cluster.renew-certs", condition="For a node certificate"),
+    pvefleet_step("", TaskCall("-H {subject} cluster.renew-certs"), condition="For a node certificate"),
     acceptable=True,
     fails=ObjectKind.SERVICE,
 )

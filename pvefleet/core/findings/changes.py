@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 LINK_CHANGE_WATCHDOG_ARMED = Kind(
     "CHG-W-0001",
@@ -9,7 +10,7 @@ LINK_CHANGE_WATCHDOG_ARMED = Kind(
     "If the new links do not work, the cluster loses quorum until the automatic rollback on each node restores the "
     "old links. A node with an armed HA watchdog fences itself after 60 seconds without quorum.",
     manual_step("Add --disarm-ha to disarm HA during the change, or accept the risk for {subject}"),
-    pvefleet_step("Show the HA resources", "pvefleet ha.status"),
+    pvefleet_step("Show the HA resources", TaskCall("ha.status")),
     acceptable=True,
 )
 
@@ -19,7 +20,7 @@ OTHER_ROLLBACK_PENDING = Kind(
     "Another change has scheduled an automatic rollback on a node, which may restore an old corosync.conf when its "
     "timer expires. Only one corosync change can be in progress at a time.",
     manual_step("Resume the run that scheduled the rollback, or wait until its timer has expired"),
-    pvefleet_step("List the runs", "pvefleet run.list"),
+    pvefleet_step("List the runs", TaskCall("run.list")),
 )
 
 NODE_WAS_REMOVED = Kind(
@@ -29,7 +30,7 @@ NODE_WAS_REMOVED = Kind(
     "member again, and the node may still hold guests that now run on other nodes.",
     pvefleet_step(
         "Remove the old cluster configuration from the node, so that it can join again",
-        "pvefleet -H {subject} cluster.reset",
+        TaskCall("-H {subject} cluster.reset"),
     ),
 )
 
@@ -38,7 +39,7 @@ NO_CONF_SOURCE = Kind(
     "no node to copy corosync.conf from",
     "No other node is quorate and has the same corosync.conf version on disk and in its running corosync.",
     manual_step("Repair the rest of the cluster first"),
-    pvefleet_step("Show its problems", "pvefleet cluster.status"),
+    pvefleet_step("Show its problems", TaskCall("cluster.status")),
 )
 
 NODE_WITHOUT_AUTHKEY = Kind(
@@ -51,8 +52,9 @@ NODE_WITHOUT_AUTHKEY = Kind(
         "cp --backup=numbered /etc/corosync/authkey /root/; "
         "scp root@{member}:/etc/corosync/authkey /etc/corosync/ && chmod 0400 /etc/corosync/authkey",
         node="{subject}",
+        effect="copies from a node",
     ),
-    pvefleet_step("Then update the node's corosync.conf", "pvefleet cluster.refresh-node {subject}"),
+    pvefleet_step("Then update the node's corosync.conf", TaskCall("cluster.refresh-node {subject}")),
 )
 
 NODE_UP_TO_DATE = Kind(
@@ -61,7 +63,7 @@ NODE_UP_TO_DATE = Kind(
     "The node is a cluster member, and both its corosync.conf and its running corosync have the cluster's current "
     "config_version.",
     remark("No action is needed"),
-    pvefleet_step("List the nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("List the nodes", TaskCall("cluster.nodes")),
     routine=True,
 )
 
@@ -70,7 +72,7 @@ NO_OTHER_LINK = Kind(
     "no other corosync link can take over",
     "A link can be tested only if all other links are connected between all pairs of nodes.",
     manual_step("Repair the other links first, or add a link"),
-    pvefleet_step("Show the links", "pvefleet cluster.links"),
+    pvefleet_step("Show the links", TaskCall("cluster.links")),
 )
 
 LINK_TEST_WATCHDOG_ARMED = Kind(
@@ -79,7 +81,7 @@ LINK_TEST_WATCHDOG_ARMED = Kind(
     "If no other link takes over, the node loses quorum until the tested link is unblocked. A node with an armed HA "
     "watchdog fences itself after 60 seconds without quorum.",
     manual_step("Add --disarm-ha to disarm HA during the test, or accept the risk for {subject}"),
-    pvefleet_step("Show the HA resources", "pvefleet ha.status"),
+    pvefleet_step("Show the HA resources", TaskCall("ha.status")),
     acceptable=True,
 )
 
@@ -90,7 +92,7 @@ RECONNECTION_DISCARDS_CHANGES = Kind(
     "highest version replaces the others. If a guest has a new owner, replication can overwrite its old disks.",
     remark("The run backs up each node's copy of /etc/pve, but no guest disks"),
     manual_step("Save the data on {subject} that you still need, then accept the risk for {subject}"),
-    pvefleet_step("Show which copy is kept", "pvefleet cluster.compare"),
+    pvefleet_step("Show which copy is kept", TaskCall("cluster.compare")),
     acceptable=True,
     per_subject=True,
 )

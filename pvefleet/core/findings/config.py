@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 CONF_VERSIONS_DIFFER = Kind(
     "CFG-E-0001",
@@ -12,7 +13,7 @@ CONF_VERSIONS_DIFFER = Kind(
     "A node with an older config_version drops out of the cluster the next time its corosync restarts.",
     pvefleet_step(
         "Copy the cluster's current corosync.conf to {node}, which has an older version",
-        "pvefleet cluster.refresh-node {node}",
+        TaskCall("cluster.refresh-node {node}"),
     ),
 )
 
@@ -35,10 +36,10 @@ CONF_COPIES_DIFFER = Kind(
         "pmxcfs does not copy an invalid or older /etc/pve/corosync.conf to the node, and reports this only in the "
         "system journal"
     ),
-    pvefleet_step("Show the differences", "pvefleet cluster.corosync"),
+    pvefleet_step("Show the differences", TaskCall("cluster.corosync")),
     pvefleet_step(
         "copy it to {subject}",
-        "pvefleet cluster.refresh-node {subject}",
+        TaskCall("cluster.refresh-node {subject}"),
         condition="If the file in /etc/pve is correct",
     ),
     acceptable=True,
@@ -51,7 +52,7 @@ NODE_OF_ANOTHER_CLUSTER = Kind(
     "told apart by their corosync authkey and CA.",
     manual_step("Correct hosts.toml so that each [clusters.NAME] table lists the nodes of only one cluster"),
     remark("A second cluster with the same name needs its own hosts.toml"),
-    pvefleet_step("Then check again", "pvefleet cluster.nodes"),
+    pvefleet_step("Then check again", TaskCall("cluster.nodes")),
 )
 
 MEMBER_NOT_IN_INVENTORY = Kind(
@@ -60,12 +61,12 @@ MEMBER_NOT_IN_INVENTORY = Kind(
     "A node in the corosync nodelist is not listed in hosts.toml. The node is not checked, and changes to the cluster "
     "are refused.",
     manual_step("Add {subject} to hosts.toml"),
-    pvefleet_step("Then trust its SSH host key", "pvefleet -H {subject} cluster.trust"),
+    pvefleet_step("Then trust its SSH host key", TaskCall("-H {subject} cluster.trust")),
 )
 
 REMOVE_FROM_INVENTORY = (
     manual_step("Remove {subject} from hosts.toml, unless it is a new node that has yet to join"),
-    pvefleet_step("Then check again", "pvefleet cluster.status"),
+    pvefleet_step("Then check again", TaskCall("cluster.status")),
 )
 """The fix for an unreachable node that is not in the nodelist. A removed node must not be powered on again."""
 NOT_IN_NODELIST = Kind(
@@ -73,7 +74,7 @@ NOT_IN_NODELIST = Kind(
     "node is not in the corosync nodelist",
     "hosts.toml lists a node that is not in the cluster's corosync.conf.",
     pvefleet_step(
-        "Remove {subject} from hosts.toml, or join it to the cluster", "pvefleet -H {subject} cluster.join --plan"
+        "Remove {subject} from hosts.toml, or join it to the cluster", TaskCall("-H {subject} cluster.join --plan")
     ),
     acceptable=True,
 )
@@ -82,7 +83,7 @@ NODE_WITHOUT_CLUSTER = Kind(
     "CLU-W-0001",
     "node is not in a cluster",
     "The node has neither /etc/pve/corosync.conf nor /etc/corosync/corosync.conf.",
-    pvefleet_step("Check whether the standalone nodes are ready to join a cluster", "pvefleet cluster.preflight"),
+    pvefleet_step("Check whether the standalone nodes are ready to join a cluster", TaskCall("cluster.preflight")),
     acceptable=True,
 )
 
@@ -105,8 +106,9 @@ AUTHKEYS_DIFFER = Kind(
         "cp --backup=numbered /etc/corosync/authkey /root/; "
         "scp root@{member}:/etc/corosync/authkey /etc/corosync/ && chmod 0400 /etc/corosync/authkey",
         node="{node}",
+        effect="copies from a node",
     ),
-    pvefleet_step("Then restart corosync", "pvefleet -H {node} cluster.restart-corosync"),
+    pvefleet_step("Then restart corosync", TaskCall("-H {node} cluster.restart-corosync")),
 )
 
 REMOVED_NODE_RUNNING = Kind(
@@ -114,7 +116,7 @@ REMOVED_NODE_RUNNING = Kind(
     "removed node is still running",
     "The node still has the cluster's authkey, corosync.conf and a copy of /etc/pve. The cluster ignores the node, "
     "but HA, replication and shared storage are still configured on it.",
-    pvefleet_step("Shut down {subject}, or reset it to a standalone node", "pvefleet -H {subject} cluster.reset"),
+    pvefleet_step("Shut down {subject}, or reset it to a standalone node", TaskCall("-H {subject} cluster.reset")),
 )
 
 REMOVED_NODE_DIRECTORY = Kind(
@@ -122,6 +124,6 @@ REMOVED_NODE_DIRECTORY = Kind(
     "removed node still has a directory in /etc/pve",
     "The node is no longer in the corosync nodelist. pvecm delnode leaves its directory in /etc/pve/nodes, so the web "
     "interface still shows the node.",
-    pvefleet_step("Clean up the leftovers of {subject}", "pvefleet cluster.remove {subject}"),
+    pvefleet_step("Clean up the leftovers of {subject}", TaskCall("cluster.remove {subject}")),
     acceptable=True,
 )

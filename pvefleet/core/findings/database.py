@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
-_PLAN_REPAIR = (pvefleet_step("Review the plan of a repair", "pvefleet node.repair-db {subject} --plan"),)
+_PLAN_REPAIR = (pvefleet_step("Review the plan of a repair", TaskCall("node.repair-db {subject} --plan")),)
 
 DATABASE_STOPS_PMXCFS = Kind(
     "CDB-E-0001",
@@ -27,7 +28,7 @@ REPAIR_STATE_UNKNOWN = Kind(
     "CDB-E-0003",
     "the state of the node is unknown",
     "A repair must know the defects of the database, whether pmxcfs is running, and whether the HA watchdog is armed.",
-    pvefleet_step("Find out why the node cannot be read", "pvefleet cluster.status"),
+    pvefleet_step("Find out why the node cannot be read", TaskCall("cluster.status")),
 )
 
 WATCHDOG_CANNOT_BE_RELEASED = Kind(
@@ -36,7 +37,7 @@ WATCHDOG_CANNOT_BE_RELEASED = Kind(
     "The HA services release the watchdog only while /etc/pve is writable. The node resets itself within about a "
     "minute, which would interrupt a repair.",
     manual_step("Wait until {subject} has reset itself or is quorate"),
-    pvefleet_step("Then repeat", "pvefleet node.repair-db {subject} --plan"),
+    pvefleet_step("Then repeat", TaskCall("node.repair-db {subject} --plan")),
 )
 
 REPAIR_NEEDS_COROSYNC = Kind(
@@ -45,7 +46,7 @@ REPAIR_NEEDS_COROSYNC = Kind(
     "A cluster member needs corosync to get a database from the other nodes, or to confirm that they are down.",
     native_step("Start corosync on {subject}", "systemctl start corosync", node="{subject}"),
     pvefleet_step(
-        "", "pvefleet runbook.show corosync-will-not-start --set node={subject}", condition="If it does not start"
+        "", TaskCall("runbook.show corosync-will-not-start --set node={subject}"), condition="If it does not start"
     ),
 )
 
@@ -54,7 +55,7 @@ PEER_HAS_DATABASE = Kind(
     "another node may have the current database",
     "A repaired copy or a backup may be out of date, so it is used only if no other node can supply its database.",
     native_step("Start pmxcfs and corosync on {subject}", "systemctl start pve-cluster corosync", node="{subject}"),
-    pvefleet_step("Then check that the nodes see each other", "pvefleet cluster.status"),
+    pvefleet_step("Then check that the nodes see each other", TaskCall("cluster.status")),
 )
 
 NO_DATABASE_SOURCE = Kind(
@@ -62,14 +63,14 @@ NO_DATABASE_SOURCE = Kind(
     "no usable copy of the database",
     "The backup is missing, damaged or from before the node joined, or too little of config.db is readable.",
     manual_step("pass it with --backup", condition="If cluster.backup has downloaded a file with secrets"),
-    pvefleet_step("List the backups on the node", "pvefleet node.check-db {subject}"),
+    pvefleet_step("List the backups on the node", TaskCall("node.check-db {subject}")),
 )
 
 BACKUP_OF_ANOTHER_CLUSTER = Kind(
     "CDB-E-0008",
     "the backup is from another cluster",
     "Its authkey, CA or cluster name differs from the node's. It would replace all guest configurations and keys.",
-    pvefleet_step("List the node's own backups", "pvefleet node.check-db {subject}"),
+    pvefleet_step("List the node's own backups", TaskCall("node.check-db {subject}")),
 )
 
 REPAIR_LOSES_DATA = Kind(
@@ -79,7 +80,7 @@ REPAIR_LOSES_DATA = Kind(
     "/var/lib/pvefleet/database-repairs.",
     pvefleet_step(
         "compare the database with its backups",
-        "pvefleet node.check-db {subject}",
+        TaskCall("node.check-db {subject}"),
         condition="Before you accept the risk",
     ),
     acceptable=True,
@@ -92,7 +93,7 @@ STALE_GUEST_OWNERS = Kind(
     "the current disks. If the guest still runs on its current owner, it runs twice.",
     pvefleet_step(
         "note where each guest and its current disks are",
-        "pvefleet guest.list",
+        TaskCall("guest.list"),
         condition="Before a node regains quorum",
     ),
     acceptable=True,
@@ -104,7 +105,7 @@ BACKUP_IDENTITY_UNKNOWN = Kind(
     "The node and the backup have no readable authkey or CA certificate in common that could be compared.",
     pvefleet_step(
         "check the origin and the time of the backup",
-        "pvefleet node.check-db {subject}",
+        TaskCall("node.check-db {subject}"),
         condition="Before you accept the risk",
     ),
     acceptable=True,
@@ -116,6 +117,6 @@ ALL_DATABASES_DAMAGED = Kind(
     "pmxcfs replicates an inconsistency to all nodes. The first node that is repaired becomes the source for the "
     "others, and HA starts to act on its database if the node is quorate.",
     manual_step("Repair the node with the highest version first"),
-    pvefleet_step("List the versions", "pvefleet node.check-db"),
+    pvefleet_step("List the versions", TaskCall("node.check-db")),
     acceptable=True,
 )

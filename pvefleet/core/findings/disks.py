@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 POOL_DEGRADED = Kind(
     "DSK-W-0001",
@@ -9,7 +10,7 @@ POOL_DEGRADED = Kind(
     "A disk of the pool has failed or is missing. Guests keep running, but another disk failure may lose their data.",
     pvefleet_step(
         "Follow the runbook for a degraded pool",
-        "pvefleet runbook.show pool-degraded --set node={subject} --set pool={pool}",
+        TaskCall("runbook.show pool-degraded --set node={subject} --set pool={pool}"),
     ),
 )
 
@@ -101,7 +102,7 @@ DISK_UNRESPONSIVE = Kind(
 _THIN_POOL_FIX = (
     pvefleet_step(
         "Follow the runbook for a full thin pool",
-        "pvefleet runbook.show thin-pool-full --set node={subject} --set pool={pool}",
+        TaskCall("runbook.show thin-pool-full --set node={subject} --set pool={pool}"),
     ),
 )
 
@@ -161,7 +162,7 @@ HEALTH_UNKNOWN = Kind(
     "DSK-W-0017",
     "health of a disk or pool is unknown",
     "The query for one disk or ZFS pool failed, printed unknown output, or timed out on an overloaded node.",
-    pvefleet_step("Run the named command manually to see its error, or check again", "pvefleet cluster.check"),
+    pvefleet_step("Run the named command manually to see its error, or check again", TaskCall("cluster.check")),
 )
 
 RAID_FAILED = Kind(

@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 GUESTS_CANNOT_MIGRATE = Kind(
     "DRN-E-0001",
@@ -10,7 +11,7 @@ GUESTS_CANNOT_MIGRATE = Kind(
     "strict HA rule, a different CPU, too little capacity or a running backup. These guests would go down with the "
     "node, so no guest is migrated. If an HA rule is the blocker, --suspend-rules avoids the downtime of --stop-rest.",
     manual_step("Resolve the blocker that the plan shows for each guest"),
-    pvefleet_step("Then check again", "pvefleet node.drain {subject} --plan"),
+    pvefleet_step("Then check again", TaskCall("node.drain {subject} --plan")),
 )
 
 HA_NOT_PROCESSING_COMMANDS = Kind(
@@ -18,7 +19,7 @@ HA_NOT_PROCESSING_COMMANDS = Kind(
     "HA is not processing commands",
     "HA is disarmed, or no CRM is active. ha-manager still exits with 0, but the command is lost or stays queued "
     "indefinitely.",
-    pvefleet_step("Check the HA status", "pvefleet ha.status"),
+    pvefleet_step("Check the HA status", TaskCall("ha.status")),
 )
 
 REBOOT_LOSES_QUORUM = Kind(
@@ -26,7 +27,7 @@ REBOOT_LOSES_QUORUM = Kind(
     "the cluster loses quorum while the node is down",
     "The cluster has two nodes and no voting QDevice. While one node is down, /etc/pve is read-only on the other. "
     "Running guests keep running, but no guest can be started or changed.",
-    pvefleet_step("Add a QDevice to provide a third vote", "pvefleet cluster.qdevice-setup IP --install"),
+    pvefleet_step("Add a QDevice to provide a third vote", TaskCall("cluster.qdevice-setup IP --install")),
     acceptable=True,
 )
 
@@ -45,7 +46,7 @@ RUNNING_ON_TARGET_NODE = Kind(
     "the command is running on the node that it would shut down",
     "The command would stop with the node and could not verify the result.",
     manual_step("Log in to another node or to a workstation"),
-    pvefleet_step("Then run the command there", "pvefleet node.shutdown {subject}"),
+    pvefleet_step("Then run the command there", TaskCall("node.shutdown {subject}")),
 )
 
 OTHER_RESOURCES_MIGRATE_TOO = Kind(
@@ -53,7 +54,7 @@ OTHER_RESOURCES_MIGRATE_TOO = Kind(
     "other HA resources are migrated as well",
     "A positive resource affinity rule keeps these HA resources on the same node, so HA migrates all of them, one at "
     "a time.",
-    pvefleet_step("Show the HA rules", "pvefleet ha.rules"),
+    pvefleet_step("Show the HA rules", TaskCall("ha.rules")),
 )
 
 AFFINITY_BLOCKS_MIGRATION = Kind(
@@ -62,7 +63,7 @@ AFFINITY_BLOCKS_MIGRATION = Kind(
     "A negative resource affinity rule keeps two HA resources apart, and the other resource is on the target node. "
     "The CRM rejects the migration even if ha-manager exits with 0, and reports this only in its journal.",
     manual_step("Choose another target node, or migrate the other HA resource first"),
-    pvefleet_step("Show the rules and the current placement", "pvefleet ha.rules"),
+    pvefleet_step("Show the rules and the current placement", TaskCall("ha.rules")),
 )
 
 HA_WOULD_MIGRATE_BACK = Kind(
@@ -72,7 +73,7 @@ HA_WOULD_MIGRATE_BACK = Kind(
     "round.",
     pvefleet_step(
         "Choose a node that the guest's HA rules prefer, or disable failback for the guest",
-        "pvefleet ha.set {guest} --failback=no",
+        TaskCall("ha.set {guest} --failback=no"),
     ),
     acceptable=True,
 )
@@ -83,7 +84,7 @@ MIGRATION_WOULD_FAIL = Kind(
     "HA does not check disks, devices or free memory before a migration. If the migration fails, the guest stays on "
     "its current node, and HA restarts it if it was shut down for the migration.",
     pvefleet_step(
-        "Resolve the blocker, or check whether another node can take the guest", "pvefleet node.drain {node} --plan"
+        "Resolve the blocker, or check whether another node can take the guest", TaskCall("node.drain {node} --plan")
     ),
     acceptable=True,
 )
@@ -94,7 +95,7 @@ RULE_SUSPENDED = Kind(
     "A drain with --suspend-rules has disabled the rule, or lifted the restriction of the group. Until it is restored, "
     "HA does not apply it: guests that it keeps apart may share a node.",
     manual_step("finish or abort it first", condition="If a run is still open"),
-    pvefleet_step("restore the rule", "pvefleet node.undrain {node}", condition="When the maintenance is over"),
+    pvefleet_step("restore the rule", TaskCall("node.undrain {node}"), condition="When the maintenance is over"),
     acceptable=True,
 )
 
@@ -104,7 +105,7 @@ STORAGE_GOES_DOWN = Kind(
     "A node or guest of this cluster provides the storage. While that server is down, the disk I/O of every guest on "
     "the storage hangs or fails, on all nodes. Migrating those guests does not help.",
     manual_step("Move the disks of these guests to another storage, or shut the guests down first"),
-    pvefleet_step("Plan their shutdown", "pvefleet guest.shutdown {guests} --plan"),
+    pvefleet_step("Plan their shutdown", TaskCall("guest.shutdown {guests} --plan")),
     acceptable=True,
 )
 
@@ -114,6 +115,6 @@ STORAGE_REPLICAS_NOT_CHECKED = Kind(
     "The nodes replicate the storage with DRBD or GlusterFS, whose state pvefleet does not read. If a node is rebooted "
     "before the previous node has resynchronized, the only current replica can go down, and guest I/O hangs or fails.",
     remark("Check the replicas before each reboot, with drbdadm status or gluster volume heal VOLUME info"),
-    pvefleet_step("Reboot one node at a time", "pvefleet node.reboot {node} --plan"),
+    pvefleet_step("Reboot one node at a time", TaskCall("node.reboot {node} --plan")),
     acceptable=True,
 )

@@ -2,8 +2,9 @@
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
-REPEAT_DRILL = pvefleet_step("Then repeat the drill", "pvefleet runbook.drill --lost {node}")
+REPEAT_DRILL = pvefleet_step("Then repeat the drill", TaskCall("runbook.drill --lost {node}"))
 
 GUEST_WOULD_BE_LOST = Kind(
     "DRL-E-0001",
@@ -12,7 +13,7 @@ GUEST_WOULD_BE_LOST = Kind(
     "standby has no backup of the guest.",
     pvefleet_step(
         "Back up the guest to a storage that other nodes can access, or replicate it",
-        "pvefleet replication.create {subject} {node}",
+        TaskCall("replication.create {subject} {node}"),
     ),
 )
 
@@ -22,7 +23,7 @@ RPO_EXCEEDED = Kind(
     "The replica or backup from which the guest would be recovered is older than rpo_seconds in hosts.toml. For the "
     "loss of a site, the objective is backup_rpo_seconds.",
     manual_step("Replicate or back up the guest more often"),
-    pvefleet_step("Check its replication jobs", "pvefleet replication.status {subject}"),
+    pvefleet_step("Check its replication jobs", TaskCall("replication.status {subject}")),
 )
 
 RPO_EXCEEDED_TWICE = Kind(
@@ -31,7 +32,7 @@ RPO_EXCEEDED_TWICE = Kind(
     "The replica or backup from which the guest would be recovered is more than twice as old as rpo_seconds in "
     "hosts.toml. For the loss of a site, the objective is backup_rpo_seconds.",
     manual_step("Replicate or back up the guest more often"),
-    pvefleet_step("Check its replication jobs", "pvefleet replication.status {subject}"),
+    pvefleet_step("Check its replication jobs", TaskCall("replication.status {subject}")),
 )
 
 RECOVERY_BLOCKED = Kind(
@@ -48,7 +49,7 @@ RTO_EXCEEDED = Kind(
     "recovery time would exceed the RTO",
     "Recovering the guest would take longer than rto_seconds in hosts.toml.",
     remark("Starting a replica is faster than restoring a backup"),
-    pvefleet_step("Replicate the guest", "pvefleet replication.create {subject} {node}"),
+    pvefleet_step("Replicate the guest", TaskCall("replication.create {subject} {node}")),
 )
 
 BACKUPS_UNREAD = Kind(

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 SIGN_OF_LIFE = Kind(
     "EVD-E-0001",
     "node that should be down shows a sign of life",
     "The node responded on an address or a corosync link, another node sees it online, or its BMC reports power on. "
     "Its guests may still be running. Starting them on another node would let two instances write to the same disks.",
-    pvefleet_step("Log in to diagnose the node", "pvefleet node.ssh {subject}"),
-    pvefleet_step("power it off", "pvefleet node.power {subject} off", condition="To make sure that it is down"),
+    pvefleet_step("Log in to diagnose the node", TaskCall("node.ssh {subject}")),
+    pvefleet_step("power it off", TaskCall("node.power {subject} off"), condition="To make sure that it is down"),
 )
 
 NOT_CONFIRMED_UNRESPONSIVE = Kind(
@@ -23,7 +24,7 @@ NOT_CONFIRMED_UNRESPONSIVE = Kind(
     "A node counts as unresponsive only if all probes fail from two hosts with a working network: this workstation "
     "and another node, or two other nodes. A probe that could not be run does not count.",
     manual_step("Restore access to one more node"),
-    pvefleet_step("Then check again", "pvefleet node.evidence {subject}"),
+    pvefleet_step("Then check again", TaskCall("node.evidence {subject}")),
 )
 
 EVIDENCE_TOO_WEAK = Kind(
@@ -31,7 +32,7 @@ EVIDENCE_TOO_WEAK = Kind(
     "not enough evidence that the node is down",
     "The node is unresponsive, but it may only be isolated from the network and still be running its guests. The "
     "cluster's policy in hosts.toml requires stronger evidence. A BMC that does not respond proves nothing either.",
-    pvefleet_step("Power the node off through its BMC", "pvefleet node.power {subject} off"),
+    pvefleet_step("Power the node off through its BMC", TaskCall("node.power {subject} off")),
 )
 
 OFF_BUT_ALIVE = Kind(
@@ -52,7 +53,7 @@ BMC_OF_ANOTHER_SERVER = Kind(
     "The BMC that hosts.toml configures for this node reports the host name of another node. A power-off through "
     "this BMC would hit the wrong server.",
     manual_step("Correct the bmc table of {subject} in hosts.toml, or the host name that is stored in the BMC"),
-    pvefleet_step("Then check again", "pvefleet node.power {subject} status"),
+    pvefleet_step("Then check again", TaskCall("node.power {subject} status")),
 )
 
 POWER_OFF_OF_QUORATE_MEMBER = Kind(
@@ -61,7 +62,7 @@ POWER_OFF_OF_QUORATE_MEMBER = Kind(
     "The node is running and is a member of the quorate partition. A power-off stops its guests without a shutdown.",
     manual_step("type the confirmation text", condition="To force the power-off"),
     pvefleet_step(
-        "shut the node down cleanly", "pvefleet -H {subject} cluster.exec -- poweroff", condition="Otherwise"
+        "shut the node down cleanly", TaskCall("-H {subject} cluster.exec -- poweroff"), condition="Otherwise"
     ),
     acceptable=True,
 )
@@ -73,7 +74,7 @@ POWER_OFF_LOSES_QUORUM = Kind(
     "started or changed, and nodes with an armed HA watchdog reset themselves after one minute.",
     manual_step("type the confirmation text", condition="To force the power-off"),
     manual_step("bring an offline node back first", condition="Otherwise"),
-    pvefleet_step("List the nodes", "pvefleet cluster.status"),
+    pvefleet_step("List the nodes", TaskCall("cluster.status")),
     acceptable=True,
 )
 
@@ -83,7 +84,7 @@ RUN_IN_PROGRESS_ON_NODE = Kind(
     "A pvefleet run holds the node's lease and may be in the middle of a step. A power-off does not wait for the "
     "lease, because a blocked run may need the node to be powered off.",
     pvefleet_step(
-        "resume the run", "pvefleet run.resume {run}", condition="When the node is powered off or back online"
+        "resume the run", TaskCall("run.resume {run}"), condition="When the node is powered off or back online"
     ),
     acceptable=True,
 )

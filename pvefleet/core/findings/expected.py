@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import manual_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 MEMBERSHIP_UNKNOWN = Kind(
     "EXP-E-0001",
@@ -9,7 +10,7 @@ MEMBERSHIP_UNKNOWN = Kind(
     "No node reported the corosync membership, so it is unknown which nodes are offline and how many votes are "
     "present.",
     manual_step("Restore SSH access to at least one node on which corosync is running"),
-    pvefleet_step("Then check the nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("Then check the nodes", TaskCall("cluster.nodes")),
 )
 
 MEMBERSHIPS_DIFFER = Kind(
@@ -19,7 +20,7 @@ MEMBERSHIPS_DIFFER = Kind(
     "a split brain.",
     manual_step("Repair the network"),
     remark("Any node that you exclude instead must be powered off and confirmed down"),
-    pvefleet_step("Check the corosync links", "pvefleet cluster.links"),
+    pvefleet_step("Check the corosync links", TaskCall("cluster.links")),
 )
 
 OFFLINE_NODE_NOT_CHECKED = Kind(
@@ -27,7 +28,7 @@ OFFLINE_NODE_NOT_CHECKED = Kind(
     "offline node was not checked",
     "The node is not listed in hosts.toml, so it cannot be confirmed down.",
     manual_step("Add {subject} to hosts.toml"),
-    pvefleet_step("Then confirm that it is down", "pvefleet node.evidence {subject}"),
+    pvefleet_step("Then confirm that it is down", TaskCall("node.evidence {subject}")),
 )
 
 NO_NODE_OFFLINE = Kind(
@@ -35,7 +36,7 @@ NO_NODE_OFFLINE = Kind(
     "no node is offline",
     "Expected votes are lowered to compensate for nodes that are down. All nodes are online, so there is no reason to "
     "lower them.",
-    pvefleet_step("Check the cluster status", "pvefleet cluster.status"),
+    pvefleet_step("Check the cluster status", TaskCall("cluster.status")),
 )
 
 EXPECTED_VOTES_RANGE = Kind(
@@ -45,7 +46,7 @@ EXPECTED_VOTES_RANGE = Kind(
     "majority does not restore quorum.",
     remark("No action is needed. The lowest value keeps quorum if another node fails"),
     pvefleet_step(
-        "restore expected votes", "pvefleet cluster.expected --restore", condition="When all nodes are online again"
+        "restore expected votes", TaskCall("cluster.expected --restore"), condition="When all nodes are online again"
     ),
     routine=True,
 )

@@ -2,12 +2,11 @@
 
 from pvefleet.core.advice import NextStep, accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
-from pvefleet.core.statements import accept_option
+from pvefleet.core.task_call import TaskCall
 
 
 def _failover_accepting(code: str, text: str = "", *, condition: str = "") -> NextStep:
-    option = accept_option(f"{code}:{{subject}}")
-    return pvefleet_step(text, f"pvefleet guest.failover {{lost}} {option}", condition=condition)
+    return pvefleet_step(text, TaskCall("guest.failover {lost}").accepting(f"{code}:{{subject}}"), condition=condition)
 
 
 FAILED_NODE_STILL_RUNNING = Kind(
@@ -16,15 +15,15 @@ FAILED_NODE_STILL_RUNNING = Kind(
     "If a guest is started on another node while its own node still runs it, two instances use the same addresses and "
     "write different data that cannot be merged.",
     manual_step("use guest.migrate", condition="To move guests off a working node"),
-    pvefleet_step("Show the signs of life", "pvefleet node.evidence {subject}"),
-    pvefleet_step("power it off first", "pvefleet node.power {subject} off", condition="If the node is faulty"),
+    pvefleet_step("Show the signs of life", TaskCall("node.evidence {subject}")),
+    pvefleet_step("power it off first", TaskCall("node.power {subject} off"), condition="If the node is faulty"),
 )
 
 FAILED_NODE_NOT_CHECKED = Kind(
     "FOV-E-0002",
     "the node could not be checked for signs of life",
     "The node is missing from the corosync nodelist or from hosts.toml, so it cannot be confirmed down.",
-    pvefleet_step("Show what is missing", "pvefleet node.evidence {subject}"),
+    pvefleet_step("Show what is missing", TaskCall("node.evidence {subject}")),
 )
 
 NO_QUORUM = Kind(
@@ -32,7 +31,9 @@ NO_QUORUM = Kind(
     "the cluster is not quorate",
     "Without quorum, guest configurations cannot be moved and guests cannot be started.",
     manual_step("Bring another node back online"),
-    pvefleet_step("lower the expected votes", "pvefleet cluster.expected {votes}", condition="If that is not possible"),
+    pvefleet_step(
+        "lower the expected votes", TaskCall("cluster.expected {votes}"), condition="If that is not possible"
+    ),
 )
 
 NODES_DISAGREE = Kind(
@@ -42,7 +43,7 @@ NODES_DISAGREE = Kind(
     "has just rejoined and pmxcfs is still synchronizing.",
     manual_step("Retry in ten seconds"),
     manual_step("reconnect its partitions first", condition="If the cluster is split"),
-    pvefleet_step("Check the cluster", "pvefleet cluster.status"),
+    pvefleet_step("Check the cluster", TaskCall("cluster.status")),
 )
 
 DATA_LOSS_EXCEEDS_RPO = Kind(
@@ -89,7 +90,7 @@ HA_NOT_RECOVERING = Kind(
     "HA is not recovering an HA resource",
     "HA normally recovers this guest. However, HA is disarmed, no CRM is active, or the HA resource is disabled, in "
     "the error state, frozen or has no eligible node.",
-    pvefleet_step("Check why HA does not act", "pvefleet ha.status"),
+    pvefleet_step("Check why HA does not act", TaskCall("ha.status")),
     _failover_accepting(
         "FOV-W-0014", "set the HA resource to ignored and fail over the guest without HA", condition="Alternatively"
     ),
@@ -102,7 +103,7 @@ REPLICA_TIMES_DIFFER = Kind(
     "Each guest loses the data written after its own last replication. An application that spans several guests may "
     "become inconsistent: for example, a web shop has an order that is missing from its database.",
     manual_step("check first the guests that depend on each other", condition="After the failover"),
-    pvefleet_step("Show the age of each replica", "pvefleet replication.status"),
+    pvefleet_step("Show the age of each replica", TaskCall("replication.status")),
 )
 
 CONFIG_REFERS_TO_FAILED_NODE = Kind(
@@ -110,7 +111,7 @@ CONFIG_REFERS_TO_FAILED_NODE = Kind(
     "the cluster configuration still refers to the failed node",
     "A failover does not change backup jobs, storages or HA rules that refer to the failed node.",
     manual_step("Edit any entry that is needed before the node returns"),
-    pvefleet_step("The commands are listed by", "pvefleet cluster.remove {subject} --dead --plan"),
+    pvefleet_step("The commands are listed by", TaskCall("cluster.remove {subject} --dead --plan")),
 )
 
 UNREPLICATED_DATA = Kind(
@@ -124,7 +125,7 @@ UNREPLICATED_DATA = Kind(
     accept_step("FOV-W-0020:{subject}", condition="To discard the data"),
     pvefleet_step(
         "rename the old disks first",
-        "pvefleet guest.salvage --node {node} --guests {subject}",
+        TaskCall("guest.salvage --node {node} --guests {subject}"),
         condition="To keep the data",
     ),
     acceptable=True,
@@ -164,7 +165,7 @@ NODE_MAY_HAVE_KEPT_RUNNING = Kind(
     remark("No action is needed, because the plan shows the worst case"),
     pvefleet_step(
         "replace TIME with that time, such as 03:10, to calculate the data loss up to that minute",
-        "pvefleet guest.failover {subject} --died TIME --plan",
+        TaskCall("guest.failover {subject} --died TIME --plan"),
         condition="If you know when the node was powered off",
     ),
     routine=True,
@@ -175,7 +176,7 @@ MEMBER_UNREACHABLE = Kind(
     "a cluster member is unreachable",
     "The node is a corosync member but does not respond over SSH. It may already be running one of the guests, or "
     "have a newer replica than the one in the plan.",
-    pvefleet_step("Check why the node is unreachable", "pvefleet cluster.nodes"),
+    pvefleet_step("Check why the node is unreachable", TaskCall("cluster.nodes")),
     native_step("List the VMs at the console, on {subject}", "qm list", node="{subject}"),
     _failover_accepting("FOV-W-0024", condition="To continue without the node"),
     acceptable=True,
@@ -199,7 +200,7 @@ TARGET_NOT_VERIFIED = Kind(
     "read, the node may hold a newer replica than the one in the plan.",
     manual_step("Run the command again"),
     accept_step("FOV-W-0026:{subject}", condition="To move the guests without the check"),
-    pvefleet_step("", "pvefleet cluster.check", condition="To find out why the query fails"),
+    pvefleet_step("", TaskCall("cluster.check"), condition="To find out why the query fails"),
     acceptable=True,
 )
 
@@ -209,7 +210,7 @@ MIGRATION_FACTS_UNREAD = Kind(
     "Without this information it is unknown whether the guest can leave its node safely. The guest is neither "
     "migrated nor shut down.",
     manual_step("Run the command again"),
-    pvefleet_step("check the nodes", "pvefleet cluster.status", condition="If the read fails again"),
+    pvefleet_step("check the nodes", TaskCall("cluster.status"), condition="If the read fails again"),
 )
 
 FILE_MISSING_ON_TARGET = Kind(

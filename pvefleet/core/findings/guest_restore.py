@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 ORIGINAL_MAY_RUN = Kind(
     "GRS-E-0001",
@@ -9,7 +10,7 @@ ORIGINAL_MAY_RUN = Kind(
     "The original and the restored guest would use the same VMID and addresses. The original must be stopped and have "
     "no running task, or its node must be confirmed down.",
     manual_step("add --as ID", condition="To restore a copy beside the original"),
-    pvefleet_step("stop it first", "pvefleet guest.shutdown {subject}", condition="To replace the original"),
+    pvefleet_step("stop it first", TaskCall("guest.shutdown {subject}"), condition="To replace the original"),
 )
 
 NO_BACKUP = Kind(
@@ -20,7 +21,7 @@ NO_BACKUP = Kind(
     manual_step(
         "destroy it, or end its hold with guest.start {subject} --discard", condition="If a held guest is lost"
     ),
-    pvefleet_step("List the backups", "pvefleet guest.backups {subject}"),
+    pvefleet_step("List the backups", TaskCall("guest.backups {subject}")),
 )
 
 BACKUP_UNREADABLE = Kind(
@@ -29,7 +30,7 @@ BACKUP_UNREADABLE = Kind(
     "The guest's configuration could not be extracted from the backup, or the backup has failed its verification on "
     "Proxmox Backup Server.",
     manual_step("Choose an older backup with --before"),
-    pvefleet_step("List the backups", "pvefleet guest.backups {subject}"),
+    pvefleet_step("List the backups", TaskCall("guest.backups {subject}")),
 )
 
 KEY_MISSING = Kind(
@@ -46,7 +47,7 @@ KEY_MISSING = Kind(
         "recover the key from the backup with the private master key, as the Proxmox Backup Server manual describes",
         condition="If no copy of the key is left, but the storage had a master-pubkey",
     ),
-    pvefleet_step("Then check the backups", "pvefleet guest.backups {subject}"),
+    pvefleet_step("Then check the backups", TaskCall("guest.backups {subject}")),
 )
 
 VMID_IN_USE = Kind(
@@ -55,7 +56,7 @@ VMID_IN_USE = Kind(
     "A guest has this VMID, or a former guest has left volumes, an HA resource or a replication job that the copy "
     "would inherit.",
     manual_step("Pass another VMID to --as"),
-    pvefleet_step("List the VMIDs that are in use", "pvefleet guest.list"),
+    pvefleet_step("List the VMIDs that are in use", TaskCall("guest.list")),
 )
 
 VMID_NOT_ALLOWED = Kind(
@@ -92,7 +93,7 @@ NO_TARGET = Kind(
     "from another cluster often names storages that do not exist here. "
     "A storage that hangs blocks only a restore to that storage. It delays the plan by up to 20 seconds.",
     manual_step("Choose a storage with --storage, or a node with --to"),
-    pvefleet_step("Show which nodes can read the backup", "pvefleet guest.backups {subject}"),
+    pvefleet_step("Show which nodes can read the backup", TaskCall("guest.backups {subject}")),
 )
 
 BACKUP_OF_OTHER_GUEST = Kind(
@@ -104,7 +105,7 @@ BACKUP_OF_OTHER_GUEST = Kind(
     "reused VMID is then detected only if an earlier backup differs.",
     manual_step("Choose another backup with --before or --archive"),
     accept_step("GRS-W-0010:{subject}", condition="If it is the right backup"),
-    pvefleet_step("List the backups", "pvefleet guest.backups {subject}"),
+    pvefleet_step("List the backups", TaskCall("guest.backups {subject}")),
     acceptable=True,
     per_subject=True,
 )
@@ -125,7 +126,7 @@ BACKUP_STORAGE_UNLISTED = Kind(
     "a backup storage could not be listed",
     "The storage may hold newer backups than those in the plan.",
     manual_step("Repair the storage, or accept the risk"),
-    pvefleet_step("Show the backups that were found", "pvefleet guest.backups"),
+    pvefleet_step("Show the backups that were found", TaskCall("guest.backups")),
     acceptable=True,
 )
 
@@ -137,7 +138,7 @@ MEMBER_NOT_CHECKED = Kind(
     "after the restore. A stopped pmxcfs on another node does not block a restore, as long as the nodes with a running "
     "pmxcfs have a majority of the votes.",
     manual_step("Restore access to the node, or accept the risk"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.nodes")),
     acceptable=True,
 )
 
@@ -147,7 +148,9 @@ REPLICA_IS_NEWER = Kind(
     "Starting the guest from its replica, or from its disks on shared storage, loses less data, unless those are "
     "damaged. The restore keeps these volumes.",
     pvefleet_step(
-        "", "pvefleet guest.switchover {subject} {node} --plan", condition="To start the guest from the replica instead"
+        "",
+        TaskCall("guest.switchover {subject} {node} --plan"),
+        condition="To start the guest from the replica instead",
     ),
 )
 
@@ -166,7 +169,7 @@ BACKUP_JOB_PAUSED = Kind(
     "a backup job is disabled during the restore",
     "A job for a pool, or in vzdump.cron, cannot omit a single guest. It is disabled until the restore of a held "
     "guest has succeeded. Meanwhile, a copy of the job backs up its other guests.",
-    pvefleet_step("check that no guest is still held", "pvefleet cluster.status", condition="After the restore"),
+    pvefleet_step("check that no guest is still held", TaskCall("cluster.status"), condition="After the restore"),
 )
 
 HELD_GUEST_HAS_DISKS = Kind(
@@ -175,7 +178,7 @@ HELD_GUEST_HAS_DISKS = Kind(
     "The guest is held because its disks are incomplete or could not be proven current. Some of them exist, or their "
     "storage could not be listed, so they may be newer than the backup.",
     manual_step("restore it without --held", condition="To reset the guest to its backup anyway"),
-    pvefleet_step("see what blocks its release", "pvefleet node.restore {node} --plan", condition="To keep its disks"),
+    pvefleet_step("see what blocks its release", TaskCall("node.restore {node} --plan"), condition="To keep its disks"),
     acceptable=True,
     per_subject=True,
 )
@@ -184,7 +187,7 @@ DELETED_GUESTS_SKIPPED = Kind(
     "GRS-I-0020",
     "deleted guests are not selected",
     "A guest without a configuration is restored only if the selector names its VMID, alone or in a range.",
-    pvefleet_step("", "pvefleet guest.restore {guests} --plan", condition="To restore them too"),
+    pvefleet_step("", TaskCall("guest.restore {guests} --plan"), condition="To restore them too"),
 )
 
 NODE_BACKUPS_UNLISTED = Kind(
@@ -193,5 +196,5 @@ NODE_BACKUPS_UNLISTED = Kind(
     "The node is unreachable, or its pmxcfs is not running. A local storage of the node may hold newer backups than "
     "those in the plan.",
     manual_step("bring the node back first", condition="To use them"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.nodes")),
 )

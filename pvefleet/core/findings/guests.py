@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 OWNER_DISPUTED = Kind(
     "GST-E-0001",
@@ -12,7 +13,7 @@ OWNER_DISPUTED = Kind(
     "The cluster is split, and its partitions have different copies of pmxcfs (/etc/pve). If the guest was moved in "
     "one partition, both partitions may start it. When they rejoin, the quorate partition's copy replaces the other.",
     remark("Do not start the guest until the partitions have rejoined"),
-    pvefleet_step("Check where the guest is running", "pvefleet guest.list --guests {subject}"),
+    pvefleet_step("Check where the guest is running", TaskCall("guest.list --guests {subject}")),
 )
 
 RUNS_ON_SEVERAL_NODES = Kind(
@@ -42,7 +43,7 @@ STALE_GUEST_LOCK = Kind(
     "just started or ended. It skips nodes without quorum. It also skips the locks mounted and fstrim, which have no "
     "task even while they are in use. guest.list and cluster.check report the skipped locks too.",
     pvefleet_step(
-        "Remove the lock (the command first checks that no task is using the guest)", "pvefleet guest.unlock {subject}"
+        "Remove the lock (the command first checks that no task is using the guest)", TaskCall("guest.unlock {subject}")
     ),
     acceptable=True,
 )
@@ -54,7 +55,7 @@ LOCK_MAY_BE_IN_USE = Kind(
     "running.",
     pvefleet_step(
         "remove the lock (the command first checks that no task is using the guest)",
-        "pvefleet guest.unlock {subject}",
+        TaskCall("guest.unlock {subject}"),
         condition="When {node} is reachable",
     ),
     acceptable=True,
@@ -67,7 +68,7 @@ GUEST_WITHOUT_CONF = Kind(
     "removed, or a node's copy of pmxcfs (/etc/pve) is incomplete.",
     manual_step("Run the command again"),
     pvefleet_step(
-        "compare the nodes' copies of /etc/pve", "pvefleet cluster.compare", condition="If the file is still missing"
+        "compare the nodes' copies of /etc/pve", TaskCall("cluster.compare"), condition="If the file is still missing"
     ),
     acceptable=True,
 )
@@ -78,7 +79,7 @@ GUEST_CONFS_UNREAD = Kind(
     "None of the nodes that responded returned these configuration files. Only the VMID, type and node of each guest "
     "are known.",
     manual_step("Restore access to another node"),
-    pvefleet_step("Check which nodes are unreachable", "pvefleet cluster.nodes"),
+    pvefleet_step("Check which nodes are unreachable", TaskCall("cluster.nodes")),
     acceptable=True,
 )
 
@@ -88,7 +89,7 @@ GUEST_CONFS_DIFFER = Kind(
     "The cluster is split, and its partitions have different versions of the same configuration files. The partition "
     "without quorum is out of date. The quorate partition's version is shown.",
     manual_step("Reconnect the partitions; pmxcfs then synchronizes the files"),
-    pvefleet_step("Check which version will be kept", "pvefleet cluster.compare"),
+    pvefleet_step("Check which version will be kept", TaskCall("cluster.compare")),
     acceptable=True,
 )
 
@@ -99,7 +100,7 @@ GUESTS_CHANGED_DURING_POLL = Kind(
     "two reads.",
     manual_step("Run the command again"),
     pvefleet_step(
-        "compare the nodes' copies of /etc/pve", "pvefleet cluster.compare", condition="If the difference remains"
+        "compare the nodes' copies of /etc/pve", TaskCall("cluster.compare"), condition="If the difference remains"
     ),
     acceptable=True,
 )
@@ -116,7 +117,7 @@ GUESTS_OF_FORMER_NODE = Kind(
         "Choose the member that has the guest's disks"
     ),
     pvefleet_step(
-        "restore it. List the backups", "pvefleet guest.backups {guests}", condition="If a guest's disks are lost"
+        "restore it. List the backups", TaskCall("guest.backups {guests}"), condition="If a guest's disks are lost"
     ),
     acceptable=True,
 )
@@ -127,7 +128,7 @@ GUESTS_SKIPPED_BY_UNKNOWN_TERM = Kind(
     "The selector uses a property (name, state, tag or pool) that could not be read for these guests. Such a term "
     "never selects them, and as an exclusion it always excludes them.",
     manual_step("Select the guests by VMID, or restore access to their nodes"),
-    pvefleet_step("Check which nodes are unreachable", "pvefleet cluster.nodes"),
+    pvefleet_step("Check which nodes are unreachable", TaskCall("cluster.nodes")),
     acceptable=True,
 )
 
@@ -145,7 +146,7 @@ GUESTS_OUTSIDE_CLUSTER = Kind(
     "a node outside the cluster has its own guests",
     "The node has not joined yet, was removed or was reinstalled. Its VMIDs are independent of the cluster's, and a "
     "selector applies to its guests only when -H names this node alone.",
-    pvefleet_step("List the node's guests", "pvefleet -H {subject} guest.list"),
+    pvefleet_step("List the node's guests", TaskCall("-H {subject} guest.list")),
 )
 
 GUESTS_SKIPPED_OUTSIDE_CLUSTER = Kind(
@@ -153,7 +154,7 @@ GUESTS_SKIPPED_OUTSIDE_CLUSTER = Kind(
     "guests were skipped because their node is outside the cluster",
     "The cluster still has these guests' configuration files under a node that was removed or reinstalled and is no "
     "longer a member.",
-    pvefleet_step("List the guests and the recommended fix", "pvefleet guest.list"),
+    pvefleet_step("List the guests and the recommended fix", TaskCall("guest.list")),
 )
 
 GUEST_RUNS_OUTSIDE_CLUSTER = Kind(
@@ -174,7 +175,7 @@ VM_PAUSED_BY_IO_ERROR = Kind(
         "Check the storage on {node}; a thin pool is also full if Meta% is 100", "pvesm status; lvs", node="{node}"
     ),
     manual_step("Free space or repair the storage"),
-    pvefleet_step("Do not stop the VM, but resume it", "pvefleet guest.resume {guests}"),
+    pvefleet_step("Do not stop the VM, but resume it", TaskCall("guest.resume {guests}")),
 )
 
 VM_LEFT_FROZEN = Kind(
@@ -195,7 +196,7 @@ VM_CRASHED = Kind(
     "a VM has crashed",
     "QEMU halted the VM after an internal error, a guest panic or a watchdog timeout. The QEMU process is still there.",
     native_step("Look for the cause on {node}", "journalctl -b -t QEMU", node="{node}"),
-    pvefleet_step("Then stop the VM, so that it can be started again", "pvefleet guest.stop {subject}"),
+    pvefleet_step("Then stop the VM, so that it can be started again", TaskCall("guest.stop {subject}")),
 )
 
 QEMU_UNRESPONSIVE = Kind(
@@ -212,7 +213,7 @@ QMP_SOCKET_IN_USE = Kind(
     "a VM's QMP socket is in use",
     "QEMU serves one client at a time, and another client is connected. This is not a fault, but only the VM's process "
     "could be checked.",
-    pvefleet_step("Check again later", "pvefleet guest.list {guests}"),
+    pvefleet_step("Check again later", TaskCall("guest.list {guests}")),
 )
 
 ONBOOT_START_FAILED = Kind(
@@ -224,7 +225,7 @@ ONBOOT_START_FAILED = Kind(
     "A start that was never attempted is not reported for a template, an HA resource or a held guest, or for a guest "
     "that was started, stopped, moved or changed since the boot, even by a backup. It is also not reported if the "
     "node's task index, which holds about 1,000 tasks, does not reach back to the boot.",
-    pvefleet_step("Start the guest", "pvefleet guest.start {subject}"),
+    pvefleet_step("Start the guest", TaskCall("guest.start {subject}")),
     fails=ObjectKind.VM,
 )
 
@@ -254,7 +255,7 @@ IMPORT_PENDING = Kind(
     "connection expires, usually after about two hours, Proxmox VE rolls the volume back or destroys "
     "it, even if the guest is running. Everything that the guest has written to the volume is then lost.",
     END_IMPORT_ORDER,
-    pvefleet_step("The finding has the exact command", "pvefleet cluster.status"),
+    pvefleet_step("The finding has the exact command", TaskCall("cluster.status")),
 )
 
 SNAPSHOT_INCOMPLETE = Kind(
@@ -264,7 +265,7 @@ SNAPSHOT_INCOMPLETE = Kind(
     "disks, and the guest usually remains locked.",
     pvefleet_step(
         "Delete the snapshot (the command first checks that no task is using the guest)",
-        "pvefleet snapshot.delete {guest} {snapshot}",
+        TaskCall("snapshot.delete {guest} {snapshot}"),
     ),
     acceptable=True,
 )
@@ -276,7 +277,7 @@ SNAPSHOT_MAY_BE_INCOMPLETE = Kind(
     "is still creating or deleting the snapshot.",
     pvefleet_step(
         "delete the snapshot (the command first checks that no task is using the guest)",
-        "pvefleet snapshot.delete {guest} {snapshot}",
+        TaskCall("snapshot.delete {guest} {snapshot}"),
         condition="When {node} is reachable",
     ),
     acceptable=True,
@@ -289,7 +290,7 @@ SNAPSHOT_TREE_BROKEN = Kind(
     "cycle. qm listsnapshot and pct listsnapshot omit some of these snapshots.",
     pvefleet_step(
         "List the snapshots that exist on the disks but not in the configuration",
-        "pvefleet snapshot.orphans --guests {subject}",
+        TaskCall("snapshot.orphans --guests {subject}"),
     ),
     acceptable=True,
 )
@@ -299,7 +300,7 @@ BACKUP_SNAPSHOT_LEFT = Kind(
     "a backup left its temporary snapshot behind",
     "The container still has the snapshot vzdump although no backup is running. The next backup in snapshot mode will "
     "fail.",
-    pvefleet_step("Delete the snapshot", "pvefleet snapshot.delete {subject} vzdump"),
+    pvefleet_step("Delete the snapshot", TaskCall("snapshot.delete {subject} vzdump")),
     acceptable=True,
 )
 
@@ -309,7 +310,7 @@ SNAPSHOTS_DATED_IN_FUTURE = Kind(
     "Either a clock was ahead when the snapshots were taken, or the clock used to read them is behind. Snapshot ages "
     "and retention decisions are unreliable.",
     remark("Correcting a clock does not change the existing timestamps"),
-    pvefleet_step("Compare the nodes' clocks", "pvefleet cluster.nodes"),
+    pvefleet_step("Compare the nodes' clocks", TaskCall("cluster.nodes")),
     acceptable=True,
     report_once=True,
 )
@@ -325,7 +326,7 @@ STORAGE_SNAPSHOTS_UNREAD = Kind(
 
 _DELETE_SNAPSHOTS = (
     manual_step("Delete or prune the snapshots that you no longer need"),
-    pvefleet_step("List them", "pvefleet snapshot.list {vmid}"),
+    pvefleet_step("List them", TaskCall("snapshot.list {vmid}")),
 )
 
 SNAPSHOTS_PILED_UP = Kind(
@@ -350,5 +351,5 @@ SNAPSHOT_EXEMPTION_IGNORED = Kind(
     "A term that matches no guest is ignored. If the selector is invalid or that term is an exclusion, no guest is "
     "exempt.",
     manual_step("Correct max_snapshots_exempt in hosts.toml"),
-    pvefleet_step("List the guests", "pvefleet guest.list"),
+    pvefleet_step("List the guests", TaskCall("guest.list")),
 )

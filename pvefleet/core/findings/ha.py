@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 NO_CRM_MASTER = Kind(
     "HAV-E-0001",
@@ -12,7 +13,7 @@ NO_CRM_MASTER = Kind(
     "HA resources are configured, but no CRM master is updating the HA status, so HA starts, migrates and recovers "
     "nothing. If the master's node has failed, another CRM takes over within about three minutes.",
     manual_step("Wait three minutes for another CRM to become master"),
-    pvefleet_step("read the CRM log", "pvefleet cluster.logs --unit pve-ha-crm --since 15m", condition="If none does"),
+    pvefleet_step("read the CRM log", TaskCall("cluster.logs --unit pve-ha-crm --since 15m"), condition="If none does"),
     fails=ObjectKind.SERVICE,
 )
 
@@ -35,7 +36,7 @@ HA_GUEST_IN_ERROR = Kind(
     "HA resource is in error state",
     "HA does not manage a resource in error state until its requested state has been set to disabled.",
     remark("Setting the resource to disabled clears the error, but shuts the guest down if it is still running"),
-    pvefleet_step("Show the cause and the recovery options", "pvefleet ha.recover {guest}"),
+    pvefleet_step("Show the cause and the recovery options", TaskCall("ha.recover {guest}")),
     fails=ObjectKind.VM,
 )
 
@@ -45,14 +46,14 @@ HA_GUEST_IN_RECOVERY = Kind(
     "The resource's node was fenced, and no other node is eligible to run it. The resource stays in recovery state "
     "until a node comes back, an HA rule is changed, or the resource is disabled.",
     remark("Do not move the guest's configuration file; HA moves it during recovery"),
-    pvefleet_step("Show the cause and the recovery options", "pvefleet ha.recover {guest}"),
+    pvefleet_step("Show the cause and the recovery options", TaskCall("ha.recover {guest}")),
 )
 
 FENCING_OVERDUE = Kind(
     "HAV-E-0005",
     "fencing is overdue",
     "HA resources have been waiting for their failed node to be fenced for longer than fencing normally takes.",
-    pvefleet_step("Before you do anything else, confirm that the node is down", "pvefleet node.evidence {subject}"),
+    pvefleet_step("Before you do anything else, confirm that the node is down", TaskCall("node.evidence {subject}")),
 )
 
 WATCHDOG_WITHOUT_QUORUM = Kind(
@@ -61,7 +62,7 @@ WATCHDOG_WITHOUT_QUORUM = Kind(
     "An HA service has armed the watchdog on a node that is not quorate. The node will reset itself (self-fence) "
     "within a minute.",
     remark("Do not stop pve-ha-lrm or watchdog-mux: the watchdog cannot be disarmed safely now"),
-    pvefleet_step("check the corosync links", "pvefleet cluster.links", condition="To restore quorum"),
+    pvefleet_step("check the corosync links", TaskCall("cluster.links"), condition="To restore quorum"),
 )
 
 LRM_LOST_LOCK = Kind(
@@ -82,7 +83,7 @@ HA_DISARMED = Kind(
     "HA has been disarmed temporarily. No guest is recovered, and HA commands are dropped even though they exit "
     "successfully. HA stays disarmed across reboots.",
     remark("Never arm HA while a node with HA resources is offline and not confirmed down"),
-    pvefleet_step("arm HA", "pvefleet ha.arm", condition="When all nodes are back"),
+    pvefleet_step("arm HA", TaskCall("ha.arm"), condition="When all nodes are back"),
     acceptable=True,
 )
 
@@ -92,7 +93,7 @@ IN_MAINTENANCE = Kind(
     "HA runs no resources on the node until maintenance mode is disabled. The mode persists across reboots. Non-HA "
     "guests are not moved.",
     pvefleet_step(
-        "return the node to service", "pvefleet node.undrain {subject}", condition="When the maintenance is finished"
+        "return the node to service", TaskCall("node.undrain {subject}"), condition="When the maintenance is finished"
     ),
     acceptable=True,
 )
@@ -128,7 +129,7 @@ HA_FAILOVER_IN_PROGRESS = Kind(
     "The HA resources of a failed node are waiting for the node to be fenced. Fencing takes about two minutes, or "
     "three if the node was the CRM master.",
     remark("Do not start the guests manually"),
-    pvefleet_step("Watch the failover", "pvefleet ha.status --watch 10"),
+    pvefleet_step("Watch the failover", TaskCall("ha.status --watch 10")),
     acceptable=True,
 )
 
@@ -173,7 +174,7 @@ RULE_VIOLATED = Kind(
     "not together or apart as a resource affinity rule requires.",
     remark("HA migrates the resources automatically where it can"),
     pvefleet_step(
-        "read the CRM log", "pvefleet cluster.logs --unit pve-ha-crm --since 1h", condition="If the violation persists"
+        "read the CRM log", TaskCall("cluster.logs --unit pve-ha-crm --since 1h"), condition="If the violation persists"
     ),
     acceptable=True,
 )
@@ -204,7 +205,7 @@ CONFLICTING_RULE_IGNORED = Kind(
     "CRM ignores a conflicting HA rule",
     "The rule cannot be satisfied, on its own or in combination with another rule, so the CRM ignores it.",
     manual_step("Change rule {subject} or the rule that it conflicts with"),
-    pvefleet_step("List the rules", "pvefleet ha.rules"),
+    pvefleet_step("List the rules", TaskCall("ha.rules")),
     acceptable=True,
 )
 
@@ -214,7 +215,7 @@ RULE_WITHOUT_NODE = Kind(
     "None of the nodes that the strict rule or restricted group allows is available. HA cannot restart its resources "
     "if they stop.",
     manual_step("Bring one of the allowed nodes back, or add nodes to {subject}"),
-    pvefleet_step("Check the state of the nodes", "pvefleet ha.status"),
+    pvefleet_step("Check the state of the nodes", TaskCall("ha.status")),
     acceptable=True,
 )
 
@@ -224,7 +225,7 @@ GROUPS_AND_RULES_MIXED = Kind(
     "Both groups.cfg and rules.cfg have entries. HA rules cannot be changed until the groups have been migrated to "
     "rules.",
     remark("The CRM migrates groups to rules automatically once every node runs Proxmox VE 9"),
-    pvefleet_step("Check the version of each node", "pvefleet cluster.nodes"),
+    pvefleet_step("Check the version of each node", TaskCall("cluster.nodes")),
     acceptable=True,
 )
 
@@ -237,7 +238,7 @@ GROUPS_NOT_MIGRATED = Kind(
         "migrating"
     ),
     remark("Groups without resources are discarded"),
-    pvefleet_step("Find the cause of the delay in the CRM log", "pvefleet cluster.logs --unit pve-ha-crm --since 1h"),
+    pvefleet_step("Find the cause of the delay in the CRM log", TaskCall("cluster.logs --unit pve-ha-crm --since 1h")),
     acceptable=True,
 )
 
@@ -246,7 +247,7 @@ RULES_WITH_PVE8_NODE = Kind(
     "HA rules exist while a node runs Proxmox VE 8",
     "HA rules are configured, but a node still runs Proxmox VE 8. A CRM master on that node ignores all rules.",
     manual_step("Finish the upgrade before you change any HA group or rule"),
-    pvefleet_step("Check the version of each node", "pvefleet cluster.nodes"),
+    pvefleet_step("Check the version of each node", TaskCall("cluster.nodes")),
     acceptable=True,
 )
 
@@ -267,7 +268,7 @@ CRM_COMMANDS_NOT_PROCESSED = Kind(
     "CRM commands are not being processed",
     "Commands have been in the CRM queue for longer than one CRM cycle, although ha-manager reported success when it "
     "queued them.",
-    pvefleet_step("Read the CRM log", "pvefleet cluster.logs --unit pve-ha-crm --since 15m"),
+    pvefleet_step("Read the CRM log", TaskCall("cluster.logs --unit pve-ha-crm --since 15m")),
     acceptable=True,
     fails=ObjectKind.SERVICE,
 )
@@ -353,7 +354,7 @@ GUESTS_SHUT_DOWN_BY_HA = Kind(
     "When the requested state is stopped or disabled, HA shuts the guest down and keeps it stopped.",
     pvefleet_step(
         "set them to ignored instead",
-        "pvefleet ha.disable {guests}",
+        TaskCall("ha.disable {guests}"),
         condition="To keep the guests running without HA management",
     ),
 )
@@ -364,7 +365,7 @@ GUEST_BOUND_TO_ITS_NODE = Kind(
     "HA can restart the guest only on its current node. If that node fails, the start fails on the other nodes, and "
     "the HA resource enters the error state.",
     manual_step("Move the guest's disks to shared storage, or replicate them"),
-    pvefleet_step("List the replication jobs", "pvefleet replication.list"),
+    pvefleet_step("List the replication jobs", TaskCall("replication.list")),
 )
 
 RULE_LOSES_GUEST = Kind(
@@ -372,7 +373,7 @@ RULE_LOSES_GUEST = Kind(
     "resource will be removed from an HA rule or group",
     "A guest that is removed from HA is also removed from its rules, and a resource that joins a group leaves its "
     "previous group. A rule that is left with too few resources is deleted.",
-    pvefleet_step("Review the remaining rules", "pvefleet ha.rules"),
+    pvefleet_step("Review the remaining rules", TaskCall("ha.rules")),
 )
 
 RULE_WOULD_CONFLICT = Kind(
@@ -381,7 +382,7 @@ RULE_WOULD_CONFLICT = Kind(
     "The rule could not be satisfied, on its own or in combination with other rules. Proxmox VE rejects some such "
     "rules; it saves the others and then silently ignores them.",
     manual_step("Resolve the conflict first"),
-    pvefleet_step("List the existing rules", "pvefleet ha.rules"),
+    pvefleet_step("List the existing rules", TaskCall("ha.rules")),
 )
 
 NODE_PRIORITIES_EQUALIZED = Kind(
@@ -390,7 +391,7 @@ NODE_PRIORITIES_EQUALIZED = Kind(
     "A resource in a resource affinity rule can have preferred nodes, but all of those nodes must have the same "
     "priority.",
     manual_step("remove the resources from all resource affinity rules", condition="To rank the nodes"),
-    pvefleet_step("List the rules", "pvefleet ha.rules"),
+    pvefleet_step("List the rules", TaskCall("ha.rules")),
 )
 
 GUESTS_WITHOUT_NODE = Kind(
@@ -399,7 +400,7 @@ GUESTS_WITHOUT_NODE = Kind(
     "In the simulated scenario, these guests would stay on their node or stay down. Either their HA rules allow no "
     "other node, or the selected node lacks something that they need.",
     manual_step("Allow more nodes in the rules of these resources, or put their disks on shared or replicated storage"),
-    pvefleet_step("List the rules", "pvefleet ha.rules"),
+    pvefleet_step("List the rules", TaskCall("ha.rules")),
 )
 
 NODE_WOULD_RUN_OUT_OF_MEMORY = Kind(
@@ -408,7 +409,7 @@ NODE_WOULD_RUN_OUT_OF_MEMORY = Kind(
     "In the simulated scenario, the guests that HA moves to the node need more memory than is available. Some guests "
     "would not start, or the node would swap.",
     manual_step("Free memory on {subject}, or make some guests prefer another node"),
-    pvefleet_step("List the node's guests", "pvefleet -H {subject} guest.list"),
+    pvefleet_step("List the node's guests", TaskCall("-H {subject} guest.list")),
 )
 
 REMAINING_NODES_LOSE_QUORUM = Kind(
@@ -417,7 +418,7 @@ REMAINING_NODES_LOSE_QUORUM = Kind(
     "Without quorum, HA would start no guests, and every node with HA resources would reset itself (self-fence) "
     "within a minute.",
     pvefleet_step(
-        "Add a node or a QDevice to provide the missing votes", "pvefleet cluster.qdevice-setup IP --install"
+        "Add a node or a QDevice to provide the missing votes", TaskCall("cluster.qdevice-setup IP --install")
     ),
 )
 
@@ -438,6 +439,6 @@ RULE_MOVES_GUEST_TO_UNFIT_NODE = Kind(
     "without limit. HA shuts a container down before each attempt, so the container stays down or keeps restarting.",
     manual_step("Remove the obstacle, or choose other nodes"),
     accept_step("HAV-W-0042:{subject}", condition="To make the change anyway"),
-    pvefleet_step("List the current rules", "pvefleet ha.rules"),
+    pvefleet_step("List the current rules", TaskCall("ha.rules")),
     acceptable=True,
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 CLOCK_OUT_OF_SYNC = Kind(
     "CLK-W-0001",
@@ -30,7 +31,7 @@ RELEASE_OUT_OF_SUPPORT = Kind(
     "VER-I-0003",
     "Proxmox VE release is out of support",
     "Proxmox publishes no security updates for this release any more.",
-    pvefleet_step("Plan the upgrade", "pvefleet runbook.show upgrade-8-to-9"),
+    pvefleet_step("Plan the upgrade", TaskCall("runbook.show upgrade-8-to-9")),
 )
 
 RELEASE_UNTESTED = Kind(
@@ -38,7 +39,7 @@ RELEASE_UNTESTED = Kind(
     "Proxmox VE release is newer than the tested ones",
     "No command is refused because of this, but the native commands may behave in ways that pvefleet does not know.",
     manual_step("Read each plan before you confirm it, and upgrade pvefleet when a newer version is available"),
-    pvefleet_step("List the nodes' versions", "pvefleet cluster.nodes"),
+    pvefleet_step("List the nodes' versions", TaskCall("cluster.nodes")),
 )
 
 NTP_NOT_SYNCHRONIZED = Kind(
@@ -81,7 +82,7 @@ NAME_RESOLVES_DIFFERENTLY = Kind(
     "The name resolves to different addresses, so connections by name can reach the wrong host. Another node's name "
     "need not resolve at all, unless corosync.conf uses it as a link address.",
     manual_step("Make /etc/hosts or DNS consistent on all nodes"),
-    pvefleet_step("Compare the results", "pvefleet -H {nodes} cluster.exec -- getent hosts {subject}"),
+    pvefleet_step("Compare the results", TaskCall("-H {nodes} cluster.exec -- getent hosts {subject}")),
     acceptable=True,
 )
 
@@ -116,7 +117,7 @@ HA_SERVICES_STOPPED = Kind(
     "The HA services are not running. This has no effect as long as no HA resource is configured.",
     pvefleet_step(
         "enable the HA services",
-        "pvefleet -H {nodes} cluster.exec -- systemctl enable --now pve-ha-crm pve-ha-lrm",
+        TaskCall("-H {nodes} cluster.exec -- systemctl enable --now pve-ha-crm pve-ha-lrm"),
         condition="Before you add an HA resource",
     ),
     acceptable=True,
@@ -126,6 +127,6 @@ LOGINS_DEPEND_ON_PMXCFS = Kind(
     "PRE-I-0001",
     "SSH key login depends on pmxcfs",
     "sshd reads root's authorized keys only from /etc/pve. If pmxcfs stops or hangs, SSH key login to the node fails.",
-    pvefleet_step("Install your SSH public key outside /etc/pve", "pvefleet -H {subject} node.prepare"),
+    pvefleet_step("Install your SSH public key outside /etc/pve", TaskCall("-H {subject} node.prepare")),
     acceptable=True,
 )

@@ -2,9 +2,10 @@
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 DISCARD_HOLD = pvefleet_step(
-    "end the hold", "pvefleet guest.start {vmids} --discard", condition="If the guests are no longer needed"
+    "end the hold", TaskCall("guest.start {vmids} --discard"), condition="If the guests are no longer needed"
 )
 
 GUESTS_HELD = Kind(
@@ -12,8 +13,8 @@ GUESTS_HELD = Kind(
     "guests are held until their disks are verified",
     "A restore has disabled HA, onboot, replication and backups for these guests, so that a missing or outdated disk "
     "is not started and does not replace a good replica or backup.",
-    pvefleet_step("release the guests", "pvefleet node.restore {node}", condition="If the disks are back"),
-    pvefleet_step("restore the guests", "pvefleet guest.restore {guests}", condition="Otherwise"),
+    pvefleet_step("release the guests", TaskCall("node.restore {node}"), condition="If the disks are back"),
+    pvefleet_step("restore the guests", TaskCall("guest.restore {guests}"), condition="Otherwise"),
     DISCARD_HOLD,
 )
 
@@ -22,8 +23,8 @@ START_OWED = Kind(
     "guests should be running",
     "These guests were running before an outage, and the command that ended the outage could not start them. They are "
     "reported until they have run, are destroyed, or you discard their start.",
-    pvefleet_step("Start the guests", "pvefleet guest.start {vmids}"),
-    pvefleet_step("discard the start", "pvefleet guest.start {vmids} --discard", condition="If they should stay off"),
+    pvefleet_step("Start the guests", TaskCall("guest.start {vmids}")),
+    pvefleet_step("discard the start", TaskCall("guest.start {vmids} --discard"), condition="If they should stay off"),
 )
 
 HOLD_OF_DELETED_GUEST = Kind(
@@ -31,5 +32,5 @@ HOLD_OF_DELETED_GUEST = Kind(
     "the hold of a deleted guest has left changes in backup jobs",
     "The guest was destroyed while it was held. A job that the hold has disabled stays disabled, and a job that "
     "excludes the VMID would skip a new guest with that VMID.",
-    pvefleet_step("Restore the backup jobs", "pvefleet guest.start {vmids} --discard"),
+    pvefleet_step("Restore the backup jobs", TaskCall("guest.start {vmids} --discard")),
 )

@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 NOTHING_TO_REPLICATE = Kind(
     "JOB-E-0001",
@@ -55,7 +56,7 @@ REPLICATION_OVERWRITES_DATA = Kind(
     "is disabled, or has never succeeded from the guest's current node.",
     accept_step("JOB-E-0005:{subject}", condition="To discard the data"),
     pvefleet_step(
-        "first salvage it", "pvefleet guest.salvage --node {node} --guests {guest}", condition="To keep the data"
+        "first salvage it", TaskCall("guest.salvage --node {node} --guests {guest}"), condition="To keep the data"
     ),
     acceptable=True,
     per_subject=True,
@@ -68,7 +69,7 @@ REPLICATION_CHECKS_INCOMPLETE = Kind(
     "storage and enough space, and whether data on the target would be overwritten.",
     manual_step("Make the node readable first"),
     accept_step("JOB-W-0006:{subject}", condition="To continue without the checks"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.nodes")),
     acceptable=True,
 )
 
@@ -76,7 +77,7 @@ JOB_SCHEDULE = Kind(
     "JOB-I-0007",
     "next runs of the replication job",
     "The next three runs are shown in the time zone of the guest's node.",
-    pvefleet_step("Explain the schedule and show more runs", "pvefleet replication.explain-schedule {schedule}"),
+    pvefleet_step("Explain the schedule and show more runs", TaskCall("replication.explain-schedule {schedule}")),
 )
 
 JOB_CANNOT_BE_REMOVED_NOW = Kind(
@@ -87,7 +88,7 @@ JOB_CANNOT_BE_REMOVED_NOW = Kind(
     manual_step("Bring the node back online"),
     manual_step("use --keep to keep the replica", condition="If only the target is offline"),
     pvefleet_step(
-        "", "pvefleet replication.delete {subject} --forget", condition="To remove the job without any cleanup"
+        "", TaskCall("replication.delete {subject} --forget"), condition="To remove the job without any cleanup"
     ),
 )
 
@@ -95,7 +96,7 @@ JOB_REMOVAL_EFFECT = Kind(
     "JOB-I-0009",
     "effect of the job's removal on its replica",
     "Removing a replication job also deletes its replica, unless --keep or --forget is given.",
-    pvefleet_step("List all replicas", "pvefleet replication.status"),
+    pvefleet_step("List all replicas", TaskCall("replication.status")),
 )
 
 JOB_CANNOT_RUN_NOW = Kind(
@@ -104,7 +105,7 @@ JOB_CANNOT_RUN_NOW = Kind(
     "The job is disabled or being removed, its target is offline, or the guest's node is not quorate. The scheduler "
     "skips such a job without a message. A job also cannot run if a storage of the guest is not enabled on both "
     "nodes, or if the target lacks the base volume of a linked clone.",
-    pvefleet_step("Check the state of the job", "pvefleet replication.status"),
+    pvefleet_step("Check the state of the job", TaskCall("replication.status")),
 )
 
 JOBS_NOT_DECLARED = Kind(
@@ -112,7 +113,7 @@ JOBS_NOT_DECLARED = Kind(
     "replication jobs are not declared in the file",
     "The file given to replication.apply does not declare these jobs. They are left unchanged.",
     manual_step("Add the jobs to the file, or use --prune to delete them and their replicas"),
-    pvefleet_step("List the jobs", "pvefleet replication.list"),
+    pvefleet_step("List the jobs", TaskCall("replication.list")),
 )
 
 LAST_COPY_WOULD_BE_DELETED = Kind(
@@ -122,7 +123,7 @@ LAST_COPY_WOULD_BE_DELETED = Kind(
     "be read, or have older or different data. pvefleet never deletes the last copy, even with --accept.",
     pvefleet_step(
         "Bring back the node that could not be read, or start the guest from its replica with the command shown by",
-        "pvefleet replication.status --guests {subject}",
+        TaskCall("replication.status --guests {subject}"),
     ),
 )
 
@@ -140,5 +141,5 @@ SNAPSHOT_DELETIONS_PENDING = Kind(
     "next replication removes deleted snapshots from the target",
     "These snapshots are older than the last replication, and the guest no longer has them. Replication applies "
     "their deletion to the replica.",
-    pvefleet_step("List the snapshots that the guest keeps", "pvefleet snapshot.list {guest}"),
+    pvefleet_step("List the snapshots that the guest keeps", TaskCall("snapshot.list {guest}")),
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 NODE_REINSTALLED = Kind(
     "CLU-E-0002",
@@ -13,11 +14,11 @@ NODE_REINSTALLED = Kind(
     "pool or on shared storage.",
     pvefleet_step(
         "Check each guest's disks, and get the command that joins {subject} again",
-        "pvefleet -H {subject} cluster.preflight",
+        TaskCall("-H {subject} cluster.preflight"),
     ),
     pvefleet_step(
         "restore the node instead",
-        "pvefleet runbook.show restore-node --set node={subject}",
+        TaskCall("runbook.show restore-node --set node={subject}"),
         condition="If you have a backup from cluster.backup --with-secrets",
     ),
 )
@@ -33,10 +34,12 @@ NODE_SEPARATED = Kind(
     "expects its vote. The node and the cluster no longer share any locks, so both can start the same guest or write "
     "to the same volume on shared storage.",
     DO_NOT_DESTROY,
-    pvefleet_step("run the pre-checks", "pvefleet -H {subject} cluster.preflight", condition="To join {subject} again"),
+    pvefleet_step(
+        "run the pre-checks", TaskCall("-H {subject} cluster.preflight"), condition="To join {subject} again"
+    ),
     pvefleet_step(
         "reset the node, which keeps its own guests",
-        "pvefleet -H {subject} cluster.reset",
+        TaskCall("-H {subject} cluster.reset"),
         condition="To finish the removal instead",
     ),
 )
@@ -47,7 +50,7 @@ JOIN_WILL_RESUME = Kind(
     "The node is in the corosync nodelist but is not a member, after an interrupted join or a reinstallation. The "
     "join either removes the stale entry and starts again, or completes the missing steps.",
     remark("No other action is needed"),
-    pvefleet_step("Run the join", "pvefleet -H {subject} cluster.join"),
+    pvefleet_step("Run the join", TaskCall("-H {subject} cluster.join")),
     routine=True,
 )
 
@@ -78,7 +81,7 @@ LOGIN_PUBLIC_KEY_UNKNOWN = Kind(
         node="",
         condition="To keep SSH access to {subject}",
     ),
-    pvefleet_step("Then run the join", "pvefleet -H {subject} cluster.join"),
+    pvefleet_step("Then run the join", TaskCall("-H {subject} cluster.join")),
 )
 
 JOIN_OVERWRITES_DATA = Kind(

@@ -11,6 +11,7 @@ from pvefleet.core.advice import Fix, NextStep, fix_text
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import with_program_name
+from pvefleet.core.task_call import TaskCall
 
 _SEVERITY = {"E": Severity.CRITICAL, "W": Severity.WARNING, "I": Severity.INFO}
 _PLACEHOLDER = re.compile(r"\{([a-z]+)\}")
@@ -84,8 +85,8 @@ class Kind(str):
 
     @property
     def markdown_fix(self) -> str:
-        """The fix for the manual, with commands as code and the program called pvefleet."""
-        return _fill_placeholders(fix_text(self.fix, quote="`"), {})
+        """The fix for the manual, with commands as code."""
+        return fix_text(self.generic_fix, quote="`")
 
     def finding(
         self,
@@ -107,7 +108,7 @@ class Kind(str):
             affected: the VMIDs or systemd units that the finding covers.
             names: the values for the placeholders of the fix, other than ``{subject}``.
         """
-        values = {name: _shell_quoted(value) for name, value in {"subject": subject, **names}.items()}
+        values = {name: _as_arguments(value) for name, value in {"subject": subject, **names}.items()}
         finding = Finding(
             self.code,
             self.severity,
@@ -140,18 +141,25 @@ class Kind(str):
         return finding.with_advice(translations.get(step, step) for step in finding.advice)
 
 
-def _filled(step: NextStep, names: Mapping[str, str]) -> NextStep:
-    """Return *step* with the values of its placeholders, and with the name that the program was started with."""
-    return step.map(lambda text: text and _fill_placeholders(with_program_name(text), names))
+def _filled(step: NextStep, values: Mapping[str, tuple[str, ...]]) -> NextStep:
+    """Return *step* with the *values* of its placeholders, and with the name that the program was started with."""
+    filled = replace(step, command="") if step.call else step
+    filled = filled.map(lambda text: text and _fill(with_program_name(text), values, shlex.join))
+    if step.call is None:
+        return filled
+    arguments: list[str] = []
+    for argument in step.call.arguments:
+        whole = _PLACEHOLDER.fullmatch(argument)
+        arguments += values[whole[1]] if whole and whole[1] in values else [_fill(argument, values, " ".join)]
+    return replace(filled, command=TaskCall("", *arguments))
 
 
-def _fill_placeholders(text: str, names: Mapping[str, str]) -> str:
-    """Replace the placeholders in *text* with *names*. A placeholder without a value becomes its name in capitals."""
-    return _PLACEHOLDER.sub(lambda match: names.get(match[1], match[1].upper()), text)
+def _fill(text: str, values: Mapping[str, tuple[str, ...]], join: Callable[[Sequence[str]], str]) -> str:
+    """Replace the placeholders in *text* with *values*. A placeholder without a value becomes its name in capitals."""
+    return _PLACEHOLDER.sub(lambda match: join(values[match[1]]) if match[1] in values else match[1].upper(), text)
 
 
-def _shell_quoted(value: PlaceholderValue) -> str:
-    """Return *value* as shell arguments, quoted where necessary, so that the fix can be pasted."""
+def _as_arguments(value: PlaceholderValue) -> tuple[str, ...]:
     if isinstance(value, str | int):
-        return shlex.quote(str(value)) if value != "" else ""
-    return " ".join(map(shlex.quote, value))
+        return (str(value),) if value != "" else ()
+    return tuple(value)

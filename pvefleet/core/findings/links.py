@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 LINK_DOWN = Kind(
     "LNK-W-0001",
@@ -22,7 +23,7 @@ LINK_FLAPPED = Kind(
     "The link went down and came back up. Typical causes are a faulty cable or port, or an overloaded switch or node.",
     manual_step("Check the switch port and the load at that time"),
     pvefleet_step(
-        "Show when the link went down", "pvefleet -H {nodes} cluster.logs --unit corosync --since 1h --grep link"
+        "Show when the link went down", TaskCall("-H {nodes} cluster.logs --unit corosync --since 1h --grep link")
     ),
     acceptable=True,
 )
@@ -32,7 +33,7 @@ LINK_HIGH_LATENCY = Kind(
     "corosync link has high latency",
     "The average round-trip time is above 5 ms. Corosync needs an uncongested, low-latency network.",
     manual_step("Give corosync a dedicated network, or move other traffic off this one"),
-    pvefleet_step("List the links and their addresses", "pvefleet cluster.links"),
+    pvefleet_step("List the links and their addresses", TaskCall("cluster.links")),
     acceptable=True,
 )
 
@@ -42,7 +43,7 @@ LINK_LOW_MTU = Kind(
     "The path MTU is lower than on other links, or path MTU discovery has not finished. A common cause is an MTU "
     "mismatch along the path.",
     manual_step("Set the same MTU on both nodes and on all switches between them"),
-    pvefleet_step("Show the MTU of each link", "pvefleet cluster.links"),
+    pvefleet_step("Show the MTU of each link", TaskCall("cluster.links")),
     acceptable=True,
     fails=ObjectKind.NETWORK,
 )
@@ -54,7 +55,7 @@ RETRANSMITS = Kind(
     manual_step("Check for network congestion; the usual cause is a backup over the corosync network"),
     pvefleet_step(
         "Show when the retransmits occurred",
-        "pvefleet -H {subject} cluster.logs --unit corosync --since 1h --grep Retransmit",
+        TaskCall("-H {subject} cluster.logs --unit corosync --since 1h --grep Retransmit"),
     ),
     acceptable=True,
 )

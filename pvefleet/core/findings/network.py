@@ -5,13 +5,14 @@ from __future__ import annotations
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 
 def _stop_firewall(command: str) -> Fix:
     return (
         remark("Stopping the firewall also removes the rules of the node's guests"),
         native_step("Stop it at the console, on {subject}", command, node="{subject}"),
-        pvefleet_step("Then correct the rules", "pvefleet runbook.run firewall-lockout --set node={subject}"),
+        pvefleet_step("Then correct the rules", TaskCall("runbook.run firewall-lockout --set node={subject}")),
     )
 
 
@@ -25,7 +26,7 @@ NODE_CUT_OFF = Kind(
     "None of the node's corosync links can work, because their addresses are on no interface or their NICs are "
     "missing, down or unplugged. A kernel update or a hardware change can rename a NIC. Other nodes may be healthy.",
     remark("Do not lower expected votes"),
-    pvefleet_step("Restore the node's network at its console", "pvefleet runbook.run no-network --set node={subject}"),
+    pvefleet_step("Restore the node's network at its console", TaskCall("runbook.run no-network --set node={subject}")),
     fails=ObjectKind.NETWORK,
 )
 
@@ -35,7 +36,9 @@ OWN_ADDRESS_MISSING = Kind(
     "No interface has the address of a corosync link, or the address to which the hostname resolves. The link is down, "
     "or other nodes cannot reach this node for migration, replication and the web interface.",
     manual_step("correct /etc/hosts or the corosync link", condition="If the address was changed on purpose"),
-    pvefleet_step("restore the address", "pvefleet runbook.run no-network --set node={subject}", condition="Otherwise"),
+    pvefleet_step(
+        "restore the address", TaskCall("runbook.run no-network --set node={subject}"), condition="Otherwise"
+    ),
     fails=ObjectKind.NETWORK,
 )
 
@@ -56,7 +59,7 @@ NO_WORKING_PORT = Kind(
     "All ports of a bridge or bond that is in use are missing, down or unplugged. Its addresses and guests have no "
     "connection to the network.",
     pvefleet_step(
-        "Check the cable, the switch port and the NIC's name", "pvefleet runbook.run no-network --set node={subject}"
+        "Check the cable, the switch port and the NIC's name", TaskCall("runbook.run no-network --set node={subject}")
     ),
     fails=ObjectKind.NETWORK,
 )
@@ -96,7 +99,7 @@ FIREWALL_BLOCKS_ACCESS = Kind(
     "The firewall blocks new connections from the hosts that the message names. The nodes need both ports among "
     "themselves for migration, replication and the web interface.",
     manual_step("Keep your current session open"),
-    pvefleet_step("Correct the rules", "pvefleet runbook.run firewall-lockout --set node={subject}"),
+    pvefleet_step("Correct the rules", TaskCall("runbook.run firewall-lockout --set node={subject}")),
     acceptable=True,
 )
 
@@ -107,7 +110,7 @@ FIREWALL_BLOCKS_COROSYNC = Kind(
     "reboot. A node that loses all links loses quorum, and resets itself if it runs HA resources.",
     pvefleet_step(
         "Allow UDP ports 5405 to 5412 between the nodes, in both directions",
-        "pvefleet runbook.run firewall-lockout --set node={subject}",
+        TaskCall("runbook.run firewall-lockout --set node={subject}"),
     ),
 )
 
@@ -126,7 +129,7 @@ STOPPED_FIREWALL_WOULD_BLOCK = Kind(
     "The firewall service is stopped, so the node and its guests are not filtered. Its configuration blocks SSH, the "
     "web interface or corosync, and takes effect again at the next boot.",
     pvefleet_step(
-        "Correct the rules before the firewall starts", "pvefleet runbook.run firewall-lockout --set node={subject}"
+        "Correct the rules before the firewall starts", TaskCall("runbook.run firewall-lockout --set node={subject}")
     ),
     acceptable=True,
 )
@@ -138,7 +141,7 @@ FIREWALL_CHANGED_RECENTLY = Kind(
     "addresses. This is reported only on the node's console.",
     pvefleet_step(
         "allow it",
-        "pvefleet runbook.run firewall-lockout --set node={subject}",
+        TaskCall("runbook.run firewall-lockout --set node={subject}"),
         condition="If your workstation has another address",
     ),
 )
@@ -149,7 +152,7 @@ FIREWALL_DROPS_INCOMING_COROSYNC = Kind(
     "A UDP rule drops the packets of a corosync link. The link works only while the firewall takes them for replies "
     "to the node's own packets.",
     pvefleet_step(
-        "Allow UDP ports 5405 to 5412 between the nodes", "pvefleet runbook.run firewall-lockout --set node={subject}"
+        "Allow UDP ports 5405 to 5412 between the nodes", TaskCall("runbook.run firewall-lockout --set node={subject}")
     ),
     acceptable=True,
 )

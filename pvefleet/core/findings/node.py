@@ -6,8 +6,9 @@ from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.rescue import FAIL_OVER
+from pvefleet.core.task_call import TaskCall
 
-FIND_CAUSE = pvefleet_step("", "pvefleet node.why {subject}", condition="To find the cause")
+FIND_CAUSE = pvefleet_step("", TaskCall("node.why {subject}"), condition="To find the cause")
 
 NODE_DOWN = Kind(
     "NOD-E-0001",
@@ -44,7 +45,7 @@ HOST_KEY_CHANGED = Kind(
     ),
     pvefleet_step(
         "remove the old entry from known_hosts and trust the new key",
-        "pvefleet -H {subject} cluster.trust",
+        TaskCall("-H {subject} cluster.trust"),
         condition="If it matches",
     ),
 )
@@ -53,7 +54,7 @@ HOST_KEY_UNTRUSTED = Kind(
     "NOD-W-0004",
     "SSH host key is not trusted yet",
     "No SSH host key is known for the node, so no commands were sent to it.",
-    pvefleet_step("Verify and trust the host key", "pvefleet -H {subject} cluster.trust"),
+    pvefleet_step("Verify and trust the host key", TaskCall("-H {subject} cluster.trust")),
 )
 
 LOGIN_REFUSED = Kind(
@@ -63,15 +64,15 @@ LOGIN_REFUSED = Kind(
     "symlink into /etc/pve. A full root disk can stop pmxcfs.",
     remark("If the key is correct, pmxcfs may be stopped, for example by a full root disk"),
     native_step("Check both at the console on {subject}", "df -h /; systemctl start pve-cluster", node="{subject}"),
-    pvefleet_step("", "pvefleet runbook.show disk-full --set node={subject}", condition="If the disk is full"),
+    pvefleet_step("", TaskCall("runbook.show disk-full --set node={subject}"), condition="If the disk is full"),
     pvefleet_step(
         "",
-        "pvefleet runbook.show pmxcfs-will-not-start --set node={subject}",
+        TaskCall("runbook.show pmxcfs-will-not-start --set node={subject}"),
         condition="If the start fails for another reason",
     ),
     pvefleet_step(
         "make SSH login independent of pmxcfs",
-        "pvefleet -H {subject} node.prepare",
+        TaskCall("-H {subject} node.prepare"),
         condition="When the node has recovered",
     ),
     fails=ObjectKind.LOGIN,
@@ -94,7 +95,7 @@ LOGIN_HANGS = Kind(
     ),
     pvefleet_step(
         "make SSH login independent of pmxcfs",
-        "pvefleet -H {subject} node.prepare",
+        TaskCall("-H {subject} node.prepare"),
         condition="When the node has recovered",
     ),
 )
@@ -106,7 +107,7 @@ KEY_FILE_UNUSABLE = Kind(
     "does not provide the key.",
     manual_step('Correct "identity" in hosts.toml, or remove that setting and load the key into ssh-agent'),
     manual_step("Unlock the agent if it is a password manager"),
-    pvefleet_step("Then test the connection", "pvefleet -H {subject} cluster.nodes"),
+    pvefleet_step("Then test the connection", TaskCall("-H {subject} cluster.nodes")),
 )
 
 GATEWAY_FAILED = Kind(
@@ -114,7 +115,7 @@ GATEWAY_FAILED = Kind(
     "SSH gateway failed",
     "The connection through the node's SSH gateway (jump host) or ProxyCommand failed.",
     manual_step("Use ssh to test the gateway or proxy that hosts.toml or ~/.ssh/config sets for {subject}"),
-    pvefleet_step("Then test the connection to the node", "pvefleet -H {subject} cluster.nodes"),
+    pvefleet_step("Then test the connection to the node", TaskCall("-H {subject} cluster.nodes")),
 )
 
 PROCESSING_FAILED = Kind(
@@ -123,7 +124,7 @@ PROCESSING_FAILED = Kind(
     "pvefleet failed while it processed a node's response, so the state of that node is unknown. This is a bug in "
     "pvefleet, not a fault of the node.",
     manual_step("Report the bug with the evidence"),
-    pvefleet_step("Meanwhile, use the native commands", "pvefleet node.ssh {subject}"),
+    pvefleet_step("Meanwhile, use the native commands", TaskCall("node.ssh {subject}")),
     acceptable=True,
 )
 
@@ -132,7 +133,7 @@ RESPONSE_INCOMPLETE = Kind(
     "node's response was incomplete",
     "The node was reachable, but its response was interrupted before it was complete.",
     manual_step("check the load and the disks of {subject}", condition="If this persists"),
-    pvefleet_step("Try again", "pvefleet -H {subject} cluster.nodes"),
+    pvefleet_step("Try again", TaskCall("-H {subject} cluster.nodes")),
     acceptable=True,
 )
 
@@ -143,7 +144,7 @@ NODE_STATE_UNKNOWN = Kind(
     "member.",
     remark("The cluster itself may be healthy"),
     manual_step("Check your network connection to the cluster first"),
-    pvefleet_step("Then try again", "pvefleet cluster.nodes"),
+    pvefleet_step("Then try again", TaskCall("cluster.nodes")),
 )
 
 HOSTNAME_MISMATCH = Kind(
@@ -153,7 +154,7 @@ HOSTNAME_MISMATCH = Kind(
     "domain and is case-sensitive.",
     manual_step("Correct the address of {subject} in hosts.toml"),
     manual_step("set pve_name to the node's hostname without the domain", condition="If the address is correct"),
-    pvefleet_step("Then check again", "pvefleet -H {subject} cluster.nodes"),
+    pvefleet_step("Then check again", TaskCall("-H {subject} cluster.nodes")),
 )
 
 NOT_MEMBER_BUT_RESPONDS = Kind(
@@ -165,7 +166,7 @@ NOT_MEMBER_BUT_RESPONDS = Kind(
     native_step(
         "Start its services at the console, on {subject}", "systemctl start ssh corosync pve-cluster", node="{subject}"
     ),
-    pvefleet_step("Show the node's signs of life", "pvefleet node.evidence {subject}"),
+    pvefleet_step("Show the node's signs of life", TaskCall("node.evidence {subject}")),
     fails=ObjectKind.NETWORK,
 )
 
@@ -181,7 +182,7 @@ LOGIN_NOT_ROOT = Kind(
         node="{subject}",
         condition="If you must log in as another USER",
     ),
-    pvefleet_step("Then check again", "pvefleet -H {subject} cluster.nodes"),
+    pvefleet_step("Then check again", TaskCall("-H {subject} cluster.nodes")),
 )
 
 CLUSTER_HOST_KEY_OUTDATED = Kind(
@@ -214,8 +215,8 @@ RESTARTED_WITHOUT_SHUTDOWN = Kind(
     "All reachable nodes have booted within the last day, and their task lists show no shutdown before that. The usual "
     "causes are a power loss, or a network failure after which the HA watchdog reset the nodes. Guests that have "
     "neither onboot nor HA stay off.",
-    pvefleet_step("Check the storage and start the remaining guests", "pvefleet runbook.run power-loss"),
-    pvefleet_step("Find the cause", "pvefleet node.why {node}"),
+    pvefleet_step("Check the storage and start the remaining guests", TaskCall("runbook.run power-loss")),
+    pvefleet_step("Find the cause", TaskCall("node.why {node}")),
 )
 
 TRANSFERS_WOULD_FAIL = Kind(

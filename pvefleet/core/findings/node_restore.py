@@ -3,6 +3,7 @@
 from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.statements import off_option
+from pvefleet.core.task_call import TaskCall
 
 NOT_FRESH = Kind(
     "NRS-E-0001",
@@ -10,7 +11,7 @@ NOT_FRESH = Kind(
     "The host is in a cluster, has guests, or is the node that made the backup. A restore would replace its "
     "configuration with an older one.",
     manual_step("Check the address of {subject} in hosts.toml"),
-    pvefleet_step("do not restore it", "pvefleet cluster.status", condition="If the old node is running"),
+    pvefleet_step("do not restore it", TaskCall("cluster.status"), condition="If the old node is running"),
 )
 
 FOREIGN_BACKUP = Kind(
@@ -18,7 +19,7 @@ FOREIGN_BACKUP = Kind(
     "the backup belongs to another cluster or node",
     "Its keys, addresses and guests are not those of this node.",
     manual_step("Use a backup of this cluster"),
-    pvefleet_step("Check which cluster hosts.toml selects", "pvefleet cluster.nodes"),
+    pvefleet_step("Check which cluster hosts.toml selects", TaskCall("cluster.nodes")),
 )
 
 MEMBER_UNACCOUNTED = Kind(
@@ -28,7 +29,7 @@ MEMBER_UNACCOUNTED = Kind(
     "or from nodes without quorum, only if every other node is a fresh installation or is known to be off.",
     manual_step("add " + off_option("{subject}"), condition="If {subject} is powered off"),
     pvefleet_step(
-        "trust its new host key", "pvefleet cluster.trust {subject} --reinstalled", condition="If it was reinstalled"
+        "trust its new host key", TaskCall("cluster.trust {subject} --reinstalled"), condition="If it was reinstalled"
     ),
 )
 
@@ -39,7 +40,7 @@ OLD_SERVER_NOT_OFF = Kind(
     "may still run its guests.",
     manual_step("Power the old server off and keep it off"),
     manual_step("Then add " + off_option("{subject}")),
-    pvefleet_step("Check that the other nodes do not see it", "pvefleet cluster.nodes"),
+    pvefleet_step("Check that the other nodes do not see it", TaskCall("cluster.nodes")),
 )
 
 SECRETS_MISSING = Kind(
@@ -50,7 +51,7 @@ SECRETS_MISSING = Kind(
     "and settings that are not on the allow list must be entered again.",
     manual_step("Use a backup with secrets if there is one"),
     pvefleet_step(
-        "", "pvefleet cluster.backup --with-secrets --to backups", condition="To make such backups in future"
+        "", TaskCall("cluster.backup --with-secrets --to backups"), condition="To make such backups in future"
     ),
     acceptable=True,
 )
@@ -59,7 +60,7 @@ REDACTED_BACKUP = Kind(
     "NRS-E-0006",
     "the backup contains redacted values",
     "Some files have a placeholder instead of a password or key, so they come from a recording.",
-    pvefleet_step("Use a file that this command has written", "pvefleet cluster.backup --with-secrets --to backups"),
+    pvefleet_step("Use a file that this command has written", TaskCall("cluster.backup --with-secrets --to backups")),
 )
 
 NETWORK_DOES_NOT_FIT = Kind(
@@ -76,7 +77,7 @@ INSTALLATION_DIFFERS = Kind(
     "the installation has another hostname or release",
     "With another hostname, the host may be the wrong server; the restore renames it. Another major release of "
     "Proxmox VE may not understand the old configuration.",
-    pvefleet_step("Check that {subject} is the intended server, and compare its release", "pvefleet cluster.nodes"),
+    pvefleet_step("Check that {subject} is the intended server, and compare its release", TaskCall("cluster.nodes")),
     acceptable=True,
 )
 
@@ -85,7 +86,7 @@ NODE_WAS_REMOVED = Kind(
     "the node was removed from the cluster",
     "The node is no longer in the nodelist, so only its network, storage and host keys can be restored.",
     manual_step("Accept this to restore the host without its membership"),
-    pvefleet_step("Afterwards, join it as a new node", "pvefleet cluster.join {subject}"),
+    pvefleet_step("Afterwards, join it as a new node", TaskCall("cluster.join {subject}")),
     acceptable=True,
 )
 
@@ -94,7 +95,7 @@ GUESTS_NOT_RESTORED = Kind(
     "guests in the backup are not restored",
     "The running cluster's configuration is newer than the backup. A guest that another node owns now stays there. "
     "A guest that no longer exists is restored only if --guests names it.",
-    pvefleet_step("List where the guests are now", "pvefleet guest.list"),
+    pvefleet_step("List where the guests are now", TaskCall("guest.list")),
 )
 
 DISKS_NOT_VERIFIED = Kind(
@@ -103,7 +104,7 @@ DISKS_NOT_VERIFIED = Kind(
     "A disk is missing or may be an outdated replica, or the guest has data that its configuration does not explain. "
     "If the guest were released, HA could start it, and replication or a backup could replace newer data.",
     manual_step("accept this finding for the guest", condition="If the disks are current"),
-    pvefleet_step("list its backups", "pvefleet guest.backups {subject}", condition="Otherwise"),
+    pvefleet_step("list its backups", TaskCall("guest.backups {subject}"), condition="Otherwise"),
     acceptable=True,
     per_subject=True,
 )
@@ -114,7 +115,7 @@ BACKUP_INCOMPLETE = Kind(
     "It is from an older release, was downloaded without secrets, or was made while the node was down. The node keeps "
     "the new installation's version of a file that the backup lacks.",
     pvefleet_step(
-        "make a complete backup", "pvefleet cluster.backup --with-secrets --to backups", condition="After the restore"
+        "make a complete backup", TaskCall("cluster.backup --with-secrets --to backups"), condition="After the restore"
     ),
 )
 
@@ -126,7 +127,7 @@ BACKUP_SUSPECT = Kind(
     manual_step("Use another node's file or an earlier backup"),
     pvefleet_step(
         "accept this finding, and check the guests after the restore",
-        "pvefleet guest.list",
+        TaskCall("guest.list"),
         condition="If there is none",
     ),
     acceptable=True,
@@ -140,7 +141,7 @@ SETTINGS_WITHHELD = Kind(
     manual_step("Use a backup with secrets if there is one"),
     manual_step("accept this finding, and enter the settings again after the restore", condition="Otherwise"),
     pvefleet_step(
-        "", "pvefleet cluster.backup --with-secrets --to backups", condition="To make such backups in future"
+        "", TaskCall("cluster.backup --with-secrets --to backups"), condition="To make such backups in future"
     ),
     acceptable=True,
 )
@@ -154,7 +155,7 @@ GUEST_OPTIONS_MISSING = Kind(
     accept_step(
         "NRS-W-0015:{subject}", condition="If the configuration is complete now, or the guest does not need them"
     ),
-    pvefleet_step("List the guest's backups, which contain all its options", "pvefleet guest.backups {subject}"),
+    pvefleet_step("List the guest's backups, which contain all its options", TaskCall("guest.backups {subject}")),
     acceptable=True,
     per_subject=True,
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 OUTPUT_UNPARSABLE = Kind(
     "OUT-E-0001",
@@ -12,7 +13,7 @@ OUTPUT_UNPARSABLE = Kind(
     "A command on the node printed output in a format that pvefleet does not recognize. The output was not used.",
     pvefleet_step(
         "Please report this as a bug, and attach the directory that this command creates",
-        "pvefleet cluster.check --record pvefleet-report --anonymize",
+        TaskCall("cluster.check --record pvefleet-report --anonymize"),
     ),
     fails=ObjectKind.NODE,
 )
@@ -38,7 +39,7 @@ SOURCE_NOT_RECORDED = Kind(
     "A backup contains only the configuration, and a black box omits data that is expensive to collect. A recording "
     "lacks the data that only a later version or another command reads. Results that depend on the missing data are "
     "unknown.",
-    pvefleet_step("Query the live cluster for complete results", "pvefleet cluster.status"),
+    pvefleet_step("Query the live cluster for complete results", TaskCall("cluster.status")),
 )
 
 REQUIRED_SOURCE_UNREAD = Kind(
@@ -47,7 +48,7 @@ REQUIRED_SOURCE_UNREAD = Kind(
     "A command or file read timed out. Without its result, the plan may lack steps or contain wrong ones.",
     manual_step("Run the command again"),
     accept_step("OUT-W-0004", condition="To continue without the data"),
-    pvefleet_step("Find the cause of the timeout", "pvefleet cluster.check"),
+    pvefleet_step("Find the cause of the timeout", TaskCall("cluster.check")),
     acceptable=True,
 )
 
@@ -57,5 +58,5 @@ SAFETY_SOURCE_UNREAD = Kind(
     "A command or file read timed out or failed. Without its result, the plan could omit a "
     "step that prevents data loss.",
     manual_step("Run the command again"),
-    pvefleet_step("Find the cause of the timeout", "pvefleet cluster.check"),
+    pvefleet_step("Find the cause of the timeout", TaskCall("cluster.check")),
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 PMXCFS_NOT_RUNNING = Kind(
     "PMX-E-0001",
@@ -30,7 +31,7 @@ PMXCFS_HANGS = Kind(
     ),
     pvefleet_step(
         "follow the runbook",
-        "pvefleet runbook.show pmxcfs-hangs --set node={subject}",
+        TaskCall("runbook.show pmxcfs-hangs --set node={subject}"),
         condition="If the load is normal and pmxcfs still hangs",
     ),
 )
@@ -71,7 +72,9 @@ PMXCFS_REJECTS_WRITES = Kind(
     "this node until pmxcfs is restarted, even if the disk has space again. HA cannot renew its locks, so an armed "
     "watchdog resets the node about a minute after the error.",
     pvefleet_step(
-        "free space first", "pvefleet runbook.show disk-full --set node={subject}", condition="If the root disk is full"
+        "free space first",
+        TaskCall("runbook.show disk-full --set node={subject}"),
+        condition="If the root disk is full",
     ),
     native_step("Restart pmxcfs on {subject}", "systemctl restart pve-cluster", node="{subject}"),
 )

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 NO_SUCH_CLUSTER = Kind(
     "PFL-E-0001",
     "cluster does not exist yet",
     "None of the nodes that hosts.toml lists for this cluster has a corosync.conf with that cluster name.",
-    pvefleet_step("Create the cluster on one node", "pvefleet -H {node} cluster.create {subject}"),
+    pvefleet_step("Create the cluster on one node", TaskCall("-H {node} cluster.create {subject}")),
 )
 
 ALREADY_A_MEMBER = Kind(
@@ -17,7 +18,7 @@ ALREADY_A_MEMBER = Kind(
     "node is already a cluster member",
     "The node does not need to join the cluster.",
     remark("No action is needed"),
-    pvefleet_step("List the cluster's nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("List the cluster's nodes", TaskCall("cluster.nodes")),
     routine=True,
 )
 
@@ -25,7 +26,7 @@ CLUSTER_NAME_TAKEN = Kind(
     "PFL-E-0003",
     "cluster name is already in use",
     "A second cluster with the same name could not be distinguished from the existing cluster.",
-    pvefleet_step("Join the existing cluster instead", "pvefleet -H {node} cluster.join"),
+    pvefleet_step("Join the existing cluster instead", TaskCall("-H {node} cluster.join")),
 )
 
 NODE_FACTS_UNREAD = Kind(
@@ -33,7 +34,7 @@ NODE_FACTS_UNREAD = Kind(
     "required node information could not be read",
     "The node, or a data source on the node, could not be read, so it is unknown whether the node can be part of a "
     "cluster.",
-    pvefleet_step("Check why {subject} could not be read", "pvefleet -H {subject} cluster.nodes"),
+    pvefleet_step("Check why {subject} could not be read", TaskCall("-H {subject} cluster.nodes")),
 )
 
 LOW_SPACE_FOR_PMXCFS = Kind(
@@ -51,7 +52,7 @@ JOIN_INCOMPLETE = Kind(
     "The node is in the corosync nodelist and its vote is counted, but the node does not have the cluster's "
     "configuration files. The node was reinstalled or separated, or its join was interrupted.",
     pvefleet_step(
-        "Repeat the join, which first removes the stale nodelist entry", "pvefleet -H {subject} cluster.join"
+        "Repeat the join, which first removes the stale nodelist entry", TaskCall("-H {subject} cluster.join")
     ),
 )
 
@@ -60,7 +61,7 @@ IN_CLUSTER_BUT_OFFLINE = Kind(
     "node is already in the cluster but offline",
     "The node is in the corosync nodelist and has the cluster's configuration files. Corosync on the node must be "
     "repaired; the node does not need to join again.",
-    pvefleet_step("Bring {subject} back into the corosync membership", "pvefleet cluster.refresh-node {subject}"),
+    pvefleet_step("Bring {subject} back into the corosync membership", TaskCall("cluster.refresh-node {subject}")),
 )
 
 CLUSTER_LEFTOVERS = Kind(
@@ -68,7 +69,7 @@ CLUSTER_LEFTOVERS = Kind(
     "node has leftover cluster configuration",
     "The node was in a cluster or had started to join one. The node cannot join while it has the old corosync key or "
     "configuration.",
-    pvefleet_step("Remove the old cluster configuration from {subject}", "pvefleet -H {subject} cluster.reset"),
+    pvefleet_step("Remove the old cluster configuration from {subject}", TaskCall("-H {subject} cluster.reset")),
 )
 
 JOINING_NODE_HAS_GUESTS = Kind(
@@ -97,7 +98,7 @@ LINK_ADDRESS_INVALID = Kind(
     "Each node needs its own address on every corosync link of the cluster, and must not have an address for any "
     "other link.",
     manual_step("Correct the links of {node} in hosts.toml"),
-    pvefleet_step("Then repeat the pre-checks", "pvefleet -H {node} cluster.preflight"),
+    pvefleet_step("Then repeat the pre-checks", TaskCall("-H {node} cluster.preflight")),
 )
 
 GUESTS_UNDER_SAME_NODE_NAME = Kind(
@@ -119,7 +120,7 @@ LOCAL_CONFIG_REPLACED = Kind(
     "join replaces the node's local configuration",
     "The join replaces the node's storage definitions, jobs, users and firewall rules with those of the cluster. If "
     "both define a storage with the same ID, the cluster's definition applies.",
-    pvefleet_step("Back up the configuration that you still need", "pvefleet -H {subject} cluster.backup"),
+    pvefleet_step("Back up the configuration that you still need", TaskCall("-H {subject} cluster.backup")),
 )
 
 STORAGE_MISSING = Kind(
@@ -143,7 +144,7 @@ MAJOR_VERSION_MISMATCH = Kind(
     "Proxmox VE major versions differ",
     "Mixed major versions are supported only while a cluster is being upgraded.",
     manual_step("Upgrade or reinstall the node with the older version first"),
-    pvefleet_step("List the versions", "pvefleet cluster.nodes"),
+    pvefleet_step("List the versions", TaskCall("cluster.nodes")),
 )
 
 PVE_VERSION_MISMATCH = Kind(
@@ -166,7 +167,7 @@ CLUSTER_WITHOUT_QUORUM = Kind(
     "PFL-E-0019",
     "cluster is not quorate",
     "A node cannot be added to a cluster that is not quorate.",
-    pvefleet_step("Check which nodes are offline", "pvefleet cluster.status"),
+    pvefleet_step("Check which nodes are offline", TaskCall("cluster.status")),
 )
 
 CLUSTER_INCOMPLETE = Kind(
@@ -174,7 +175,7 @@ CLUSTER_INCOMPLETE = Kind(
     "cluster nodes are offline or out of sync",
     "A node that misses a change of the corosync nodelist does not rejoin the cluster automatically.",
     manual_step("Bring the affected node back online, or remove it from the cluster first"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
 )
 
 CLUSTER_HAS_QDEVICE = Kind(
@@ -183,7 +184,7 @@ CLUSTER_HAS_QDEVICE = Kind(
     "The number of QDevice votes depends on the number of nodes. The QDevice must be removed before a node is added, "
     "and set up again afterwards.",
     pvefleet_step(
-        "Let the join remove the QDevice and set it up again", "pvefleet -H {nodes} cluster.join --redo-qdevice"
+        "Let the join remove the QDevice and set it up again", TaskCall("-H {nodes} cluster.join --redo-qdevice")
     ),
 )
 
@@ -195,7 +196,7 @@ NO_QUORUM_UNTIL_SECOND_NODE = Kind(
     "expected votes is set to 1 and the nodelist entry is removed.",
     remark("No action is needed if the second node comes online"),
     manual_step("undo the join", condition="Otherwise"),
-    pvefleet_step("Find its run ID", "pvefleet run.list"),
+    pvefleet_step("Find its run ID", TaskCall("run.list")),
 )
 
 CLUSTER_WOULD_LOSE_QUORUM = Kind(
@@ -204,7 +205,7 @@ CLUSTER_WOULD_LOSE_QUORUM = Kind(
     "The cluster would have too few votes from the moment the joining node is added to the nodelist until that node "
     "is online.",
     manual_step("Join {subject} with fewer votes, or bring the offline nodes back first"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
 )
 
 NODELIST_BEING_CHANGED = Kind(
@@ -213,7 +214,7 @@ NODELIST_BEING_CHANGED = Kind(
     "The pvecm lock on corosync.conf is held. If two joins run at the same time, one of them hangs indefinitely.",
     manual_step("Wait until the lock is released"),
     remark("A stale lock expires within two minutes"),
-    pvefleet_step("Check for active runs", "pvefleet run.list"),
+    pvefleet_step("Check for active runs", TaskCall("run.list")),
 )
 
 SSH_PORT_CLOSED = Kind(
@@ -221,7 +222,7 @@ SSH_PORT_CLOSED = Kind(
     "SSH port is unreachable from other nodes",
     "Joins, migration and replication use SSH between the nodes.",
     pvefleet_step(
-        "Check the firewalls and routes, and list the listening ports", "pvefleet -H {nodes} cluster.exec -- ss -tln"
+        "Check the firewalls and routes, and list the listening ports", TaskCall("-H {nodes} cluster.exec -- ss -tln")
     ),
 )
 
@@ -231,7 +232,7 @@ COROSYNC_UDP_BLOCKED = Kind(
     "The node would be added to the nodelist but never come online, and the join would wait for quorum indefinitely.",
     manual_step("Allow UDP between the nodes, one port per link starting at 5405"),
     manual_step("Check firewalls, VLANs and routes"),
-    pvefleet_step("Then repeat the pre-checks", "pvefleet -H {nodes} cluster.preflight"),
+    pvefleet_step("Then repeat the pre-checks", TaskCall("-H {nodes} cluster.preflight")),
 )
 
 API_PORT_CLOSED = Kind(
@@ -240,7 +241,7 @@ API_PORT_CLOSED = Kind(
     "Nodes use TCP port 8006 to show each other's guests and consoles. A join with a password also uses this port.",
     pvefleet_step(
         "Check the firewalls and routes, and check that pveproxy is running",
-        "pvefleet -H {nodes} cluster.exec -- systemctl status pveproxy",
+        TaskCall("-H {nodes} cluster.exec -- systemctl status pveproxy"),
     ),
 )
 
@@ -252,7 +253,7 @@ MTU_MISMATCH = Kind(
     manual_step("Set the same MTU on all interfaces and switches of the link"),
     pvefleet_step(
         "Then repeat the pre-checks",
-        "pvefleet -H {nodes} cluster.preflight",
+        TaskCall("-H {nodes} cluster.preflight"),
     ),
     acceptable=True,
 )
@@ -265,7 +266,7 @@ LATENCY_TOO_HIGH = Kind(
     manual_step("Give corosync a dedicated network without storage or backup traffic"),
     pvefleet_step(
         "Then repeat the pre-checks",
-        "pvefleet -H {nodes} cluster.preflight",
+        TaskCall("-H {nodes} cluster.preflight"),
     ),
     acceptable=True,
 )
@@ -275,7 +276,7 @@ NETWORK_UNMEASURED = Kind(
     "latency and MTU could not be measured",
     "The target node does not reply to ping. Corosync packets may still arrive.",
     manual_step("Allow ICMP echo between the nodes"),
-    pvefleet_step("Then repeat the pre-checks", "pvefleet -H {nodes} cluster.preflight"),
+    pvefleet_step("Then repeat the pre-checks", TaskCall("-H {nodes} cluster.preflight")),
 )
 
 NAME_RESOLVES_WRONG_ON_PEER = Kind(
@@ -284,7 +285,7 @@ NAME_RESOLVES_WRONG_ON_PEER = Kind(
     "Proxmox VE finds nodes through the cluster's member list, but scripts, consoles and operators rely on name "
     "resolution.",
     manual_step("Make /etc/hosts or DNS consistent on all nodes"),
-    pvefleet_step("Compare the results", "pvefleet -H {nodes} cluster.exec -- getent hosts {name}"),
+    pvefleet_step("Compare the results", TaskCall("-H {nodes} cluster.exec -- getent hosts {name}")),
 )
 
 SSH_KEYS_NOT_EXCHANGED = Kind(
@@ -292,7 +293,7 @@ SSH_KEYS_NOT_EXCHANGED = Kind(
     "SSH keys have not been exchanged yet",
     "Cluster nodes log in to each other with SSH keys.",
     remark("The join exchanges the keys"),
-    pvefleet_step("Preview the join", "pvefleet -H {nodes} cluster.join --plan"),
+    pvefleet_step("Preview the join", TaskCall("-H {nodes} cluster.join --plan")),
 )
 
 CONNECTIVITY_TEST_NOT_RUN = Kind(
@@ -301,7 +302,7 @@ CONNECTIVITY_TEST_NOT_RUN = Kind(
     "It is unknown whether traffic from this node reaches the other nodes.",
     remark("The test needs python3 on {subject}"),
     manual_step("Fix the error shown in the evidence"),
-    pvefleet_step("Then repeat the pre-checks", "pvefleet -H {nodes} cluster.preflight"),
+    pvefleet_step("Then repeat the pre-checks", TaskCall("-H {nodes} cluster.preflight")),
     acceptable=True,
 )
 
@@ -310,14 +311,14 @@ NO_CLUSTER_YET = Kind(
     "cluster has not been created yet",
     "The cluster would be created on the first node that you named, or else on a node that has guests. The other "
     "nodes would join it.",
-    pvefleet_step("Create the cluster", "pvefleet -H {subject} cluster.create {cluster}"),
+    pvefleet_step("Create the cluster", TaskCall("-H {subject} cluster.create {cluster}")),
 )
 
 COROSYNC_TEST_INCONCLUSIVE = Kind(
     "PFL-W-0035",
     "corosync connectivity test was inconclusive",
     "The test did not run on both nodes at the same time, because one node was slow to start it.",
-    pvefleet_step("Repeat the pre-checks", "pvefleet -H {nodes} cluster.preflight"),
+    pvefleet_step("Repeat the pre-checks", TaskCall("-H {nodes} cluster.preflight")),
     acceptable=True,
 )
 
@@ -326,7 +327,7 @@ ACCEPTANCE_TEST_FAILS = Kind(
     "acceptance test failed",
     "The testinfra acceptance suite independently repeats some of the pre-checks.",
     pvefleet_step(
-        "Show the results of the acceptance suite", "pvefleet -H {subject} cluster.preflight --with-testinfra"
+        "Show the results of the acceptance suite", TaskCall("-H {subject} cluster.preflight --with-testinfra")
     ),
     acceptable=True,
 )
@@ -339,7 +340,9 @@ CLUSTER_MAY_EXIST = Kind(
     manual_step(
         "accept this finding for that node", condition="If you know that {subject} has never been in a cluster"
     ),
-    pvefleet_step("check why the node could not be read", "pvefleet -H {subject} cluster.nodes", condition="Otherwise"),
+    pvefleet_step(
+        "check why the node could not be read", TaskCall("-H {subject} cluster.nodes"), condition="Otherwise"
+    ),
     acceptable=True,
 )
 
@@ -355,7 +358,7 @@ MEMBERS_LINK_DOWN = Kind(
     "corosync link between cluster members is down",
     "The remaining links carry the corosync traffic, so redundancy is reduced while the new node joins.",
     manual_step("Check the cable, switch port, address and firewall of {subject}"),
-    pvefleet_step("Show the link states", "pvefleet cluster.links"),
+    pvefleet_step("Show the link states", TaskCall("cluster.links")),
 )
 
 TASKS_RUNNING = Kind(
@@ -374,7 +377,7 @@ PACKET_LOSS = Kind(
     manual_step("Check the cable, switch port, duplex setting and load of {subject}"),
     pvefleet_step(
         "Then repeat the pre-checks",
-        "pvefleet -H {nodes} cluster.preflight",
+        TaskCall("-H {nodes} cluster.preflight"),
     ),
     acceptable=True,
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 ODD_NUMBER_OF_NODES = Kind(
     "QNT-E-0001",
@@ -11,7 +12,7 @@ ODD_NUMBER_OF_NODES = Kind(
     "An odd number of votes cannot split evenly. The QDevice would get one vote fewer than there are nodes, so no "
     "node could fail while the QDevice is down. Proxmox VE does not support this setup.",
     manual_step("Run the cluster without a QDevice, or add a node first"),
-    pvefleet_step("Check which nodes could join", "pvefleet cluster.preflight"),
+    pvefleet_step("Check which nodes could join", TaskCall("cluster.preflight")),
 )
 
 OFFLINE_NODE_BLOCKS_QDEVICE = Kind(
@@ -21,7 +22,7 @@ OFFLINE_NODE_BLOCKS_QDEVICE = Kind(
     manual_step("Bring {subject} back online"),
     pvefleet_step(
         "remove it from the cluster",
-        "pvefleet cluster.remove {subject} --dead",
+        TaskCall("cluster.remove {subject} --dead"),
         condition="If it has failed permanently",
     ),
 )
@@ -30,7 +31,7 @@ OTHER_QDEVICE = Kind(
     "QNT-E-0003",
     "another QDevice is already configured",
     "A cluster can have only one QDevice.",
-    pvefleet_step("Remove the existing QDevice first", "pvefleet cluster.qdevice-remove"),
+    pvefleet_step("Remove the existing QDevice first", TaskCall("cluster.qdevice-remove")),
 )
 
 QDEVICE_NOT_INSTALLED = Kind(
@@ -52,7 +53,7 @@ NO_LOGIN_AT_QNETD = Kind(
     ),
     pvefleet_step(
         "",
-        "pvefleet cluster.trust --qnetd {subject}",
+        TaskCall("cluster.trust --qnetd {subject}"),
         condition="Alternatively, if your own SSH key can log in to the server",
     ),
 )
@@ -83,7 +84,7 @@ QNETD_IN_CLUSTER = Kind(
     "The QNetd server would fail together with the cluster that it should protect. A node already has a vote, and a "
     "guest depends on a working cluster.",
     manual_step("Use a host outside the cluster; a small host on a slower connection is sufficient"),
-    pvefleet_step("Replace IP with its address", "pvefleet cluster.qdevice-setup IP --install"),
+    pvefleet_step("Replace IP with its address", TaskCall("cluster.qdevice-setup IP --install")),
 )
 
 QNETD_HAS_UNKNOWN_CLIENT = Kind(
@@ -98,7 +99,7 @@ QNETD_HAS_UNKNOWN_CLIENT = Kind(
         condition="If the client is a removed node",
     ),
     remark("Another cluster with the same name needs its own QNetd server"),
-    pvefleet_step("List the server's clients", "pvefleet cluster.qdevice-status"),
+    pvefleet_step("List the server's clients", TaskCall("cluster.qdevice-status")),
     acceptable=True,
 )
 
@@ -107,7 +108,7 @@ NO_ADDRESS_ON_LINK_0 = Kind(
     "node has no address on corosync link 0",
     "corosync-qdevice reads the node's own address from ring0_addr and fails if that setting is missing.",
     manual_step('Add an address for link 0 to each node\'s "links" in hosts.toml'),
-    pvefleet_step("Then add the link", "pvefleet cluster.add-link --link 0"),
+    pvefleet_step("Then add the link", TaskCall("cluster.add-link --link 0")),
 )
 
 QNETD_USED_BY_OTHERS = Kind(
@@ -118,7 +119,7 @@ QNETD_USED_BY_OTHERS = Kind(
         "delete their certificates (/etc/corosync/qnetd/nssdb/cluster-NAME.crt) from {subject}",
         condition="If those clusters no longer exist",
     ),
-    pvefleet_step("remove the QDevice without --purge-host", "pvefleet cluster.qdevice-remove", condition="Otherwise"),
+    pvefleet_step("remove the QDevice without --purge-host", TaskCall("cluster.qdevice-remove"), condition="Otherwise"),
 )
 
 QDEVICE_LEFTOVERS = Kind(
@@ -126,7 +127,7 @@ QDEVICE_LEFTOVERS = Kind(
     "node has leftovers of a previous QDevice",
     "The cluster has no QDevice, but the node still has QDevice certificates or the daemon. These leftovers make "
     "pvecm qdevice setup fail.",
-    pvefleet_step("Remove the leftovers", "pvefleet cluster.qdevice-remove"),
+    pvefleet_step("Remove the leftovers", TaskCall("cluster.qdevice-remove")),
 )
 
 QNETD_CERTIFICATE_EXISTS = Kind(
@@ -137,5 +138,5 @@ QNETD_CERTIFICATE_EXISTS = Kind(
     "its vote reliably.",
     remark("No action is needed if this cluster has used this QNetd server before"),
     manual_step("use a different server", condition="Otherwise"),
-    pvefleet_step("Show the QDevice status", "pvefleet cluster.qdevice-status"),
+    pvefleet_step("Show the QDevice status", TaskCall("cluster.qdevice-status")),
 )

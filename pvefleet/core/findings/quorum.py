@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 QUORUM_LOST = Kind(
     "QUO-E-0001",
@@ -14,7 +15,7 @@ QUORUM_LOST = Kind(
     manual_step("Bring the missing nodes back online, starting with nodes that are only isolated"),
     pvefleet_step(
         "lower expected votes",
-        "pvefleet cluster.expected {votes}",
+        TaskCall("cluster.expected {votes}"),
         condition="If the missing nodes are confirmed down and cannot be started",
     ),
 )
@@ -24,7 +25,7 @@ CLUSTER_PARTITIONED = Kind(
     "cluster is partitioned",
     "The nodes report different corosync memberships.",
     remark("Make no changes in a partition that is not quorate"),
-    pvefleet_step("Find out why corosync does not connect", "pvefleet cluster.status"),
+    pvefleet_step("Find out why corosync does not connect", TaskCall("cluster.status")),
     fails=ObjectKind.NETWORK,
 )
 
@@ -37,9 +38,9 @@ EXPECTED_VOTES_SET_MANUALLY = Kind(
         "Do not change nodes, storage or guests for now: changes in this partition will overwrite those of the "
         "missing nodes"
     ),
-    pvefleet_step("compare the copies of /etc/pve", "pvefleet cluster.compare", condition="Before a node rejoins"),
+    pvefleet_step("compare the copies of /etc/pve", TaskCall("cluster.compare"), condition="Before a node rejoins"),
     pvefleet_step(
-        "restore expected votes", "pvefleet cluster.expected --restore", condition="When all nodes are online"
+        "restore expected votes", TaskCall("cluster.expected --restore"), condition="When all nodes are online"
     ),
     acceptable=True,
 )
@@ -52,7 +53,7 @@ RING_IDS_DIFFER = Kind(
     manual_step("Check again in ten seconds"),
     pvefleet_step(
         "read the corosync log of {node}, which has the oldest ring ID",
-        "pvefleet -H {node} cluster.logs --unit corosync --since 15m",
+        TaskCall("-H {node} cluster.logs --unit corosync --since 15m"),
         condition="If the difference persists",
     ),
     acceptable=True,
@@ -62,8 +63,8 @@ JUST_BOOTED = Kind(
     "QUO-W-0005",
     "node has just booted",
     "Corosync on the node is still starting or has not yet found the other nodes. This takes a few seconds.",
-    pvefleet_step("Check again in a minute", "pvefleet cluster.status"),
-    pvefleet_step("find its cause", "pvefleet node.why {subject}", condition="If the reboot was not planned"),
+    pvefleet_step("Check again in a minute", TaskCall("cluster.status")),
+    pvefleet_step("find its cause", TaskCall("node.why {subject}"), condition="If the reboot was not planned"),
     acceptable=True,
 )
 
@@ -76,7 +77,7 @@ SPLIT_BRAIN = Kind(
     remark("Do not reconnect the partitions yet"),
     pvefleet_step(
         "Choose the side whose changes are discarded, such as that of {node}",
-        "pvefleet runbook.show split-brain --set node={node}",
+        TaskCall("runbook.show split-brain --set node={node}"),
     ),
 )
 
@@ -113,7 +114,7 @@ QDEVICE_WITHOUT_VOTE = Kind(
     "QDV-W-0003",
     "QDevice is not casting a vote",
     "The QDevice is connected, but the QNetd server does not give its vote to this node's partition.",
-    pvefleet_step("Check which partition gets the vote", "pvefleet cluster.qdevice-status"),
+    pvefleet_step("Check which partition gets the vote", TaskCall("cluster.qdevice-status")),
     acceptable=True,
 )
 
@@ -181,5 +182,5 @@ NODE_ID_IN_USE = Kind(
     "host is probably the old server, which has booted beside its replacement. With quorum, it would start the same "
     "guests. If corosync has only just crashed, the other nodes notice that within a minute.",
     manual_step("If the old server of {subject} is running, power it off and disconnect it from the network"),
-    pvefleet_step("Then check the nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("Then check the nodes", TaskCall("cluster.nodes")),
 )

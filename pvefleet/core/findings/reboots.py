@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 NEWER_KERNEL_INSTALLED = Kind(
     "RBT-I-0001",
     "a newer kernel is installed but not running",
     "The new kernel's fixes take effect only after the node is rebooted.",
-    pvefleet_step("At a convenient time, reboot the nodes one at a time", "pvefleet node.reboot {nodes}"),
+    pvefleet_step("At a convenient time, reboot the nodes one at a time", TaskCall("node.reboot {nodes}")),
 )
 
 RESUME_FROM_ANOTHER_HOST = Kind(
@@ -18,7 +19,7 @@ RESUME_FROM_ANOTHER_HOST = Kind(
     "The command is running on this node, or connects to the cluster through it. The node is drained last, and the "
     "run stops before the reboot because it could not verify that the node comes back.",
     pvefleet_step(
-        "resume it on another node or on a workstation", "pvefleet run.resume", condition="When the run has stopped"
+        "resume it on another node or on a workstation", TaskCall("run.resume"), condition="When the run has stopped"
     ),
 )
 
@@ -75,6 +76,6 @@ REBOOT_NOT_NEEDED = Kind(
     "The node already runs the kernel that it would boot. Unless you reboot it for another reason, its guests would "
     "be moved or shut down needlessly.",
     pvefleet_step(
-        "", "pvefleet node.reboot {nodes} --if-needed", condition="To skip the nodes that have nothing to do"
+        "", TaskCall("node.reboot {nodes} --if-needed"), condition="To skip the nodes that have nothing to do"
     ),
 )

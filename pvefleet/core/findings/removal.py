@@ -2,13 +2,14 @@
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 NODE_NOT_IN_CLUSTER = Kind(
     "REM-E-0001",
     "node is not in the cluster",
     "Neither the corosync nodelist nor /etc/pve refers to the node. The node was already removed or has never joined.",
     manual_step("Remove {subject} from hosts.toml"),
-    pvefleet_step("Then check the remaining nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("Then check the remaining nodes", TaskCall("cluster.nodes")),
 )
 
 LEAVING_NODE_HAS_GUESTS = Kind(
@@ -16,7 +17,7 @@ LEAVING_NODE_HAS_GUESTS = Kind(
     "node to be removed still has guests",
     "The cluster would lose these guests: their configurations stay in the directory of the removed node, and their "
     "local disks leave with the node.",
-    pvefleet_step("Migrate the guests, and then repeat the removal", "pvefleet guest.migrate @node-{subject}"),
+    pvefleet_step("Migrate the guests, and then repeat the removal", TaskCall("guest.migrate @node-{subject}")),
 )
 
 LEAVING_NODE_IS_REPLICA_TARGET = Kind(
@@ -24,7 +25,7 @@ LEAVING_NODE_IS_REPLICA_TARGET = Kind(
     "node to be removed is a replication target",
     "A replication job cannot be deleted cleanly after its target node has left the cluster. Note that migrating a "
     "replicated guest to its target reverses the job, which then replicates to the previous node.",
-    pvefleet_step("Delete each of these replication jobs first", "pvefleet replication.delete {job}"),
+    pvefleet_step("Delete each of these replication jobs first", TaskCall("replication.delete {job}")),
 )
 
 CEPH_ON_LEAVING_NODE = Kind(
@@ -55,7 +56,7 @@ MUST_NOT_BOOT_AGAIN = Kind(
     manual_step("Keep {subject} powered off"),
     pvefleet_step(
         "wipe its disk, or boot it and remove its cluster configuration",
-        "pvefleet -H {subject} cluster.reset",
+        TaskCall("-H {subject} cluster.reset"),
         condition="Before you reuse the node",
     ),
 )
@@ -66,7 +67,7 @@ POWER_OFF_UNVERIFIABLE = Kind(
     "A node must be powered off before it is removed, and hosts.toml lists no management controller (BMC) that could "
     "confirm its power state.",
     manual_step("Shut down {subject}, and check yourself that it is powered off"),
-    pvefleet_step("Then remove the node", "pvefleet cluster.remove {subject} --dead"),
+    pvefleet_step("Then remove the node", TaskCall("cluster.remove {subject} --dead")),
 )
 
 LEAVING_NODE_UNREACHABLE = Kind(
@@ -75,7 +76,7 @@ LEAVING_NODE_UNREACHABLE = Kind(
     "The node is unreachable or not in the corosync membership, so it cannot be shut down in a controlled way.",
     pvefleet_step(
         "remove it as a dead node",
-        "pvefleet cluster.remove {subject} --dead",
+        TaskCall("cluster.remove {subject} --dead"),
         condition="If {subject} is permanently down",
     ),
 )
@@ -84,7 +85,7 @@ NODE_NOT_DEAD = Kind(
     "REM-E-0009",
     "node given with --dead is running",
     "The node is still active in the cluster. The --dead option is only for nodes that are down.",
-    pvefleet_step("Remove the node without --dead", "pvefleet cluster.remove {subject}"),
+    pvefleet_step("Remove the node without --dead", TaskCall("cluster.remove {subject}")),
 )
 
 GUESTS_REMAIN_ON_REMOVED_NODE = Kind(
@@ -96,7 +97,7 @@ GUESTS_REMAIN_ON_REMOVED_NODE = Kind(
         "After the removal, you would have to move each guest configuration manually (mv -n within /etc/pve/nodes) to "
         "a node that has its disks"
     ),
-    pvefleet_step("Fail over the guests first", "pvefleet guest.failover {subject}"),
+    pvefleet_step("Fail over the guests first", TaskCall("guest.failover {subject}")),
 )
 
 QDEVICE_REMOVED_WITH_NODE = Kind(
@@ -107,7 +108,7 @@ QDEVICE_REMOVED_WITH_NODE = Kind(
     "up again automatically. The QDevice cannot be removed while any node is offline.",
     pvefleet_step(
         "set up the QDevice again afterwards",
-        "pvefleet cluster.qdevice-setup {server}",
+        TaskCall("cluster.qdevice-setup {server}"),
         condition="If you remove dead nodes and an even number of nodes remains",
     ),
 )
@@ -120,7 +121,7 @@ NODE_WOULD_MISS_CHANGE = Kind(
     manual_step("accept this finding", condition="Alternatively"),
     pvefleet_step(
         "update its corosync.conf",
-        "pvefleet cluster.refresh-node {subject}",
+        TaskCall("cluster.refresh-node {subject}"),
         condition="When {subject} is reachable again after the removal",
     ),
     acceptable=True,
@@ -130,7 +131,7 @@ NO_MEMBER_WOULD_REMAIN = Kind(
     "REM-E-0013",
     "no cluster member would remain",
     "The last node of a cluster cannot be removed from it.",
-    pvefleet_step("reset it", "pvefleet -H {subject} cluster.reset", condition="To make {subject} a standalone node"),
+    pvefleet_step("reset it", TaskCall("-H {subject} cluster.reset"), condition="To make {subject} a standalone node"),
 )
 
 REMAINING_NODE_WOULD_SELF_FENCE = Kind(
@@ -139,7 +140,7 @@ REMAINING_NODE_WOULD_SELF_FENCE = Kind(
     "The remaining nodes are not quorate from the time the node is powered off until it is removed from the nodelist. "
     "A node with an armed HA watchdog resets itself during that time.",
     manual_step("Disarm HA before the removal, and arm it again afterwards with ha.arm"),
-    pvefleet_step("Disarm HA", "pvefleet ha.disarm"),
+    pvefleet_step("Disarm HA", TaskCall("ha.disarm")),
 )
 
 CEPH_MAY_NEED_NODE = Kind(
@@ -160,5 +161,5 @@ DEAD_NODE_HAS_LAST_DATA = Kind(
         "Do not wipe or discard the disks of {subject} until these guests are running again, even if you reinstall or "
         "retire the node"
     ),
-    pvefleet_step("Check their replicas", "pvefleet replication.status"),
+    pvefleet_step("Check their replicas", TaskCall("replication.status")),
 )

@@ -5,16 +5,17 @@ from __future__ import annotations
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 REPLICATION_KEEPS_FAILING = Kind(
     "REP-E-0001",
     "replication job fails repeatedly",
     "At least the last three runs have failed. The scheduler retries 30 minutes after each failure. The replica "
     "stays at the state of the last successful run.",
-    pvefleet_step("Read the job's log", "pvefleet replication.log --job {subject}"),
+    pvefleet_step("Read the job's log", TaskCall("replication.log --job {subject}")),
     pvefleet_step(
         "",
-        "pvefleet runbook.run replication-broken --set job={subject}",
+        TaskCall("runbook.run replication-broken --set job={subject}"),
         condition="To repair the job without losing data on its target",
     ),
     fails=ObjectKind.STORAGE,
@@ -24,7 +25,7 @@ REPLICATION_FAILED = Kind(
     "REP-W-0002",
     "replication job failed",
     "The last one or two runs have failed. The scheduler retries after 5 minutes, then after 10 minutes.",
-    pvefleet_step("Read the job's log", "pvefleet replication.log --job {subject}"),
+    pvefleet_step("Read the job's log", TaskCall("replication.log --job {subject}")),
     acceptable=True,
     fails=ObjectKind.STORAGE,
 )
@@ -48,7 +49,7 @@ NO_REPLICA_YET = Kind(
     "replication job has not completed a run from the guest's current node",
     "The job is new, the guest was recovered on this node, or the node was reinstalled. Any volumes of the guest on "
     "the target node come from an earlier source or an earlier job.",
-    pvefleet_step("run the job now", "pvefleet replication.run {subject}", condition="If the target node is online"),
+    pvefleet_step("run the job now", TaskCall("replication.run {subject}"), condition="If the target node is online"),
     acceptable=True,
 )
 
@@ -58,7 +59,7 @@ JOB_DISABLED = Kind(
     "The replica is not updated until the job is enabled again.",
     pvefleet_step(
         "Enable the job; the plan first shows any data that the next run would overwrite on the target",
-        "pvefleet replication.enable {subject}",
+        TaskCall("replication.enable {subject}"),
     ),
     acceptable=True,
 )
@@ -70,7 +71,7 @@ JOB_REMOVAL_STUCK = Kind(
     "node, quorum and, unless the replica is kept, the target node.",
     pvefleet_step(
         "remove the job without any cleanup",
-        "pvefleet replication.delete {subject} --forget",
+        TaskCall("replication.delete {subject} --forget"),
         condition="If the target node is permanently lost",
     ),
     acceptable=True,
@@ -82,11 +83,11 @@ JOB_CAN_NEVER_RUN = Kind(
     "The job's configuration prevents every run: the target is the guest's own node or is not a cluster node, or "
     "the schedule is invalid or never occurs.",
     pvefleet_step(
-        "correct it", "pvefleet replication.schedule {subject} '*/15'", condition="If the schedule is the cause"
+        "correct it", TaskCall("replication.schedule {subject} */15"), condition="If the schedule is the cause"
     ),
     pvefleet_step(
         "remove the job before you create it again",
-        "pvefleet replication.delete {subject} --forget",
+        TaskCall("replication.delete {subject} --forget"),
         condition="Otherwise",
     ),
 )
@@ -95,7 +96,7 @@ JOB_WITHOUT_GUEST = Kind(
     "REP-W-0008",
     "replication job belongs to a guest that does not exist",
     "No node runs this job, and no node will remove it automatically.",
-    pvefleet_step("Remove the job from replication.cfg", "pvefleet replication.delete {subject} --forget"),
+    pvefleet_step("Remove the job from replication.cfg", TaskCall("replication.delete {subject} --forget")),
     acceptable=True,
 )
 
@@ -106,7 +107,7 @@ GUEST_NOT_AT_JOB_SOURCE = Kind(
     "job: the replica on that node becomes the source, and the next run OVERWRITES the volumes on the old source.",
     pvefleet_step(
         "disable the job immediately",
-        "pvefleet replication.disable {subject}",
+        TaskCall("replication.disable {subject}"),
         condition="If the old source node has data that you still need",
     ),
 )
@@ -139,7 +140,7 @@ REPLICA_OLDER_THAN_RPO = Kind(
     "replica is older than the RPO",
     "If the source node failed now, more data would be lost than rpo_seconds in hosts.toml allows.",
     manual_step("Replicate more often, or provide more bandwidth"),
-    pvefleet_step("Check how long a run takes", "pvefleet replication.log --job {subject}"),
+    pvefleet_step("Check how long a run takes", TaskCall("replication.log --job {subject}")),
     acceptable=True,
 )
 
@@ -164,7 +165,7 @@ REPLICATION_TARGET_OFFLINE = Kind(
     manual_step("Bring {subject} back online"),
     pvefleet_step(
         "delete each job before you remove the node",
-        "pvefleet replication.delete {job} --forget",
+        TaskCall("replication.delete {job} --forget"),
         condition="If it is permanently lost",
     ),
 )
@@ -175,7 +176,7 @@ REPLICATION_STATE_UNKNOWN = Kind(
     "The source node of these jobs could not be read. The age of each replica is taken from the snapshots on its "
     "target node, if that node could be read.",
     manual_step("Bring {subject} back online"),
-    pvefleet_step("The age of each replica shows how much data a failover would lose", "pvefleet replication.status"),
+    pvefleet_step("The age of each replica shows how much data a failover would lose", TaskCall("replication.status")),
 )
 
 SCHEDULE_MISLEADING = Kind(
@@ -183,7 +184,7 @@ SCHEDULE_MISLEADING = Kind(
     "replication schedule may not do what was intended",
     "Proxmox VE accepts the schedule, but interprets it differently from what it appears to mean.",
     manual_step("change the schedule with replication.schedule", condition="If necessary"),
-    pvefleet_step("Show when it runs", "pvefleet replication.explain-schedule {schedule}"),
+    pvefleet_step("Show when it runs", TaskCall("replication.explain-schedule {schedule}")),
     acceptable=True,
 )
 
@@ -191,7 +192,7 @@ JOB_BEING_REMOVED = Kind(
     "REP-I-0017",
     "replication job is being removed",
     "The scheduler on the guest's node removes the job within a few minutes.",
-    pvefleet_step("Check the progress", "pvefleet replication.status"),
+    pvefleet_step("Check the progress", TaskCall("replication.status")),
 )
 
 VOLUME_EXCLUDED = Kind(
@@ -208,7 +209,7 @@ NOT_REPLICATED = Kind(
     "REP-I-0019",
     "guests on local ZFS have no replication job",
     "If their node fails, these guests stay down until the node is back or they are restored from a backup.",
-    pvefleet_step("Create a replication job", "pvefleet replication.create {guest} {node}"),
+    pvefleet_step("Create a replication job", TaskCall("replication.create {guest} {node}")),
     acceptable=True,
 )
 
@@ -222,7 +223,7 @@ HA_NODE_WITHOUT_REPLICA = Kind(
         "group up to Proxmox VE 8)"
     ),
     pvefleet_step(
-        "replicate it to the other node too", "pvefleet replication.create {guest} {node}", condition="Alternatively"
+        "replicate it to the other node too", TaskCall("replication.create {guest} {node}"), condition="Alternatively"
     ),
     acceptable=True,
 )
@@ -249,7 +250,7 @@ JOB_FROM_UNLISTED_NODE = Kind(
     "replication source node is not in hosts.toml",
     "The jobs of this node cannot be checked.",
     manual_step("Add {subject} to hosts.toml"),
-    pvefleet_step("Then trust its SSH host key", "pvefleet -H {subject} cluster.trust"),
+    pvefleet_step("Then trust its SSH host key", TaskCall("-H {subject} cluster.trust")),
     acceptable=True,
 )
 
@@ -267,8 +268,8 @@ REPLICA_OLDER_THAN_TWICE_RPO = Kind(
     "replica is more than twice as old as the RPO",
     "Replication is failing, delayed or scheduled too rarely. If the source node failed now, the data loss would be "
     "more than twice rpo_seconds in hosts.toml.",
-    pvefleet_step("Find the cause", "pvefleet replication.status"),
-    pvefleet_step("run the job", "pvefleet replication.run {subject}", condition="When it is fixed"),
+    pvefleet_step("Find the cause", TaskCall("replication.status")),
+    pvefleet_step("run the job", TaskCall("replication.run {subject}"), condition="When it is fixed"),
 )
 
 ONLY_REPLICAS_REMAIN = Kind(
@@ -279,7 +280,7 @@ ONLY_REPLICAS_REMAIN = Kind(
     "left of the guest's data.",
     pvefleet_step(
         "start the guest from a replica",
-        "pvefleet guest.switchover --guests {subject} --to {node}",
+        TaskCall("guest.switchover --guests {subject} --to {node}"),
         condition="If the disks are permanently lost",
     ),
 )
@@ -292,5 +293,5 @@ POWER_ON_OVERWRITES_DATA = Kind(
     "HA's load balancer, even if the replication job is disabled. The same applies to reconnecting a node that has "
     "rebooted after fencing and is still isolated.",
     manual_step("Keep {subject} powered off until the jobs are disabled and HA cannot move the guests back"),
-    pvefleet_step("The runbook does both", "pvefleet runbook.run lost-node --set node={subject}"),
+    pvefleet_step("The runbook does both", TaskCall("runbook.run lost-node --set node={subject}")),
 )

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from shlex import quote
-
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.findings.kind import Kind
-from pvefleet.core.program import with_program_name
+from pvefleet.core.task_call import TaskCall
 
 FAIL_OVER = pvefleet_step(
-    "fail over its guests", "pvefleet guest.failover {subject}", condition="If {subject} stays down"
+    "fail over its guests", TaskCall("guest.failover {subject}"), condition="If {subject} stays down"
 )
-SALVAGE = pvefleet_step("Save the unreplicated data on {subject}", "pvefleet guest.salvage {subject}")
-FAIL_BACK = pvefleet_step("Move the guests back to {subject}", "pvefleet guest.failback {subject}")
+SALVAGE = pvefleet_step("Save the unreplicated data on {subject}", TaskCall("guest.salvage {subject}"))
+FAIL_BACK = pvefleet_step("Move the guests back to {subject}", TaskCall("guest.failback {subject}"))
 DISCARD_FAILBACK = pvefleet_step(
-    "discard the failback", "pvefleet guest.failback {subject} --discard", condition="To leave them where they are"
+    "discard the failback", TaskCall("guest.failback {subject} --discard"), condition="To leave them where they are"
 )
 
 FAILBACK_PENDING = Kind(
@@ -39,16 +37,16 @@ RECOVERED_BY_HA = Kind(
 )
 
 
-def failover_command(node: str) -> str:
+def failover_command(node: str) -> TaskCall:
     """Return the command that starts the guests of the dead *node* elsewhere. It shows its plan before it asks."""
-    return with_program_name(FAIL_OVER.command).format(subject=quote(node))
+    return TaskCall("guest.failover", node)
 
 
-def salvage_command(node: str) -> str:
+def salvage_command(node: str) -> TaskCall:
     """Return the command that saves the unreplicated data on *node*."""
-    return with_program_name(SALVAGE.command).format(subject=quote(node))
+    return TaskCall("guest.salvage", node)
 
 
-def failback_command(node: str) -> str:
+def failback_command(node: str) -> TaskCall:
     """Return the command that moves the guests of *node* back."""
-    return with_program_name(FAIL_BACK.command).format(subject=quote(node))
+    return TaskCall("guest.failback", node)

@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 RESTART_WATCHDOG_ARMED = Kind(
     "RST-W-0001",
@@ -14,7 +15,7 @@ RESTART_WATCHDOG_ARMED = Kind(
     ),
     pvefleet_step(
         "disarm HA during the restart",
-        "pvefleet -H {nodes} cluster.restart-corosync --disarm-ha",
+        TaskCall("-H {nodes} cluster.restart-corosync --disarm-ha"),
         condition="Otherwise",
     ),
     acceptable=True,
@@ -29,7 +30,7 @@ RESTART_LOSES_QUORUM = Kind(
     remark("If no HA watchdog is armed, you can accept this finding"),
     pvefleet_step(
         "add a QDevice on a host outside the cluster, where IP is the address of that host",
-        "pvefleet cluster.qdevice-setup IP --install",
+        TaskCall("cluster.qdevice-setup IP --install"),
         condition="Otherwise",
     ),
     acceptable=True,
@@ -42,7 +43,7 @@ HA_NOT_DISARMABLE = Kind(
     "that handles the request.",
     manual_step("Omit --disarm-ha"),
     pvefleet_step(
-        "You can disarm HA separately beforehand, and must then arm it again afterwards", "pvefleet ha.disarm"
+        "You can disarm HA separately beforehand, and must then arm it again afterwards", TaskCall("ha.disarm")
     ),
 )
 

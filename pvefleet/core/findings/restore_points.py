@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 BACKUPS_UNLISTED = Kind(
     "BKP-W-0020",
@@ -44,7 +45,7 @@ NEWEST_BACKUP_CORRUPT = Kind(
     "that data.",
     manual_step("back it up again", condition="If the guest is intact"),
     manual_step("restore an older backup", condition="Otherwise"),
-    pvefleet_step("List them", "pvefleet guest.backups {guests}"),
+    pvefleet_step("List them", TaskCall("guest.backups {guests}")),
 )
 
 BACKUPS_OMITTED = Kind(

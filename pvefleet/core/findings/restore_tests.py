@@ -2,6 +2,7 @@
 
 from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 LAST_RESTORE_TEST_FAILED = Kind(
     "GRT-W-0001",
@@ -9,7 +10,7 @@ LAST_RESTORE_TEST_FAILED = Kind(
     "The guest's backup could not be restored, the test guest did not run, or its guest agent did not answer. A real "
     "restore may fail in the same way.",
     manual_step("Correct the cause or make a new backup"),
-    pvefleet_step("Then repeat the test", "pvefleet guest.restore {subject} --test"),
+    pvefleet_step("Then repeat the test", TaskCall("guest.restore {subject} --test")),
 )
 
 TEST_GUEST_NOT_REMOVED = Kind(
@@ -33,7 +34,7 @@ NO_NODE_FOR_TEST = Kind(
     "The test guest runs beside the production guests. It needs its full memory on top of the node's reserve, and a "
     "node with suitable CPUs and QEMU version.",
     manual_step("Free some memory, or choose a node with --to"),
-    pvefleet_step("Show which nodes can read the backup", "pvefleet guest.backups {subject}"),
+    pvefleet_step("Show which nodes can read the backup", TaskCall("guest.backups {subject}")),
 )
 
 TEST_MAY_FILL_STORAGE = Kind(
@@ -52,5 +53,5 @@ TEMPLATES_NOT_TESTED = Kind(
     "templates are not tested",
     "A template cannot be started.",
     manual_step("restore a copy of it with --as", condition="To check the backup of a template"),
-    pvefleet_step("List its backups", "pvefleet guest.backups {guests}"),
+    pvefleet_step("List its backups", TaskCall("guest.backups {guests}")),
 )

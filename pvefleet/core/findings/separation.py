@@ -2,7 +2,8 @@
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
-from pvefleet.core.statements import off_option
+from pvefleet.core.statements import off_placeholder
+from pvefleet.core.task_call import TaskCall
 
 STILL_A_MEMBER = Kind(
     "SEP-E-0001",
@@ -10,27 +11,29 @@ STILL_A_MEMBER = Kind(
     "A reset would take the node's vote away while the other nodes still expect it.",
     pvefleet_step(
         "remove the node from the cluster first",
-        "pvefleet cluster.remove {subject}",
+        TaskCall("cluster.remove {subject}"),
         condition="If hosts.toml lists a BMC for {subject}",
     ),
     manual_step(
         "migrate its guests, shut down {subject}, and check yourself that it is powered off", condition="Otherwise"
     ),
-    pvefleet_step("Then remove the node", "pvefleet cluster.remove {subject} --dead " + off_option("{subject}")),
+    pvefleet_step(
+        "Then remove the node", TaskCall("cluster.remove {subject} --dead").stating_off([off_placeholder("{subject}")])
+    ),
 )
 
 NODE_UNREAD = Kind(
     "SEP-E-0002",
     "node to be reset could not be read",
     "Before a reset, the node's cluster configuration and running guests must be known.",
-    pvefleet_step("Boot {subject} and check that it is reachable", "pvefleet -H {subject} cluster.nodes"),
+    pvefleet_step("Boot {subject} and check that it is reachable", TaskCall("-H {subject} cluster.nodes")),
 )
 
 ALREADY_STANDALONE = Kind(
     "SEP-E-0003",
     "node is already standalone",
     "The node is not in a cluster and has no leftover cluster configuration, so there is nothing to reset.",
-    pvefleet_step("The node is ready to join a cluster", "pvefleet -H {subject} cluster.join"),
+    pvefleet_step("The node is ready to join a cluster", TaskCall("-H {subject} cluster.join")),
 )
 
 GUESTS_STILL_RUNNING = Kind(
@@ -39,7 +42,7 @@ GUESTS_STILL_RUNNING = Kind(
     "The cluster may be running the same guests, or may start them at any time. Both instances would write to the "
     "same disks.",
     manual_step("Shut down the guests on {subject}"),
-    pvefleet_step("List them", "pvefleet -H {subject} guest.list"),
+    pvefleet_step("List them", TaskCall("-H {subject} guest.list")),
 )
 
 RESET_KEEPS_GUESTS = Kind(
@@ -51,7 +54,7 @@ RESET_KEEPS_GUESTS = Kind(
         "Decide for each guest whether the node or the cluster keeps it, then accept this finding for {subject}"
     ),
     remark("A node with guests cannot join a cluster"),
-    pvefleet_step("List the guests", "pvefleet -H {subject} guest.list"),
+    pvefleet_step("List the guests", TaskCall("-H {subject} guest.list")),
     acceptable=True,
 )
 
@@ -64,7 +67,7 @@ RESET_CHANGES_CONFIG = Kind(
     remark("The run backs up these files on {subject}"),
     pvefleet_step(
         "",
-        "pvefleet -H {subject} cluster.backup --to ~/pve-backups",
+        TaskCall("-H {subject} cluster.backup --to ~/pve-backups"),
         condition="To keep a backup on your workstation as well",
     ),
 )
@@ -74,7 +77,7 @@ ARMED_WITHOUT_QUORUM = Kind(
     "HA watchdog is armed on a node without quorum",
     "The node will self-fence within a minute. Stopping its LRM now would also trigger the watchdog.",
     manual_step("Wait until {subject} has rebooted"),
-    pvefleet_step("Then check it", "pvefleet -H {subject} cluster.nodes"),
+    pvefleet_step("Then check it", TaskCall("-H {subject} cluster.nodes")),
 )
 
 STILL_IN_NODELIST = Kind(
@@ -84,7 +87,7 @@ STILL_IN_NODELIST = Kind(
     "corosync instead.",
     pvefleet_step(
         "bring it back into the membership",
-        "pvefleet cluster.refresh-node {subject}",
+        TaskCall("cluster.refresh-node {subject}"),
         condition="To keep {subject} in the cluster",
     ),
 )

@@ -2,13 +2,14 @@
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 SITE_NODE_UNREACHABLE = Kind(
     "SIT-W-0001",
     "a node is unreachable",
     "It is unknown whether the node is powered on and which guests it is running. The run skips this node.",
     manual_step("Restore access to the node, or accept this finding to skip the node"),
-    pvefleet_step("Check whether the node is confirmed down", "pvefleet node.evidence {subject}"),
+    pvefleet_step("Check whether the node is confirmed down", TaskCall("node.evidence {subject}")),
     acceptable=True,
 )
 
@@ -27,7 +28,7 @@ SITE_GUEST_LOCKED = Kind(
     "a running guest has a stale lock",
     "An interrupted task left its lock on the guest. Proxmox VE does not shut down a locked guest.",
     manual_step("add --emergency, which ignores locks", condition="In a power failure"),
-    pvefleet_step("remove the lock", "pvefleet guest.unlock {subject}", condition="Otherwise"),
+    pvefleet_step("remove the lock", TaskCall("guest.unlock {subject}"), condition="Otherwise"),
 )
 
 SITE_HA_RESOURCE_IN_ERROR = Kind(
@@ -35,7 +36,7 @@ SITE_HA_RESOURCE_IN_ERROR = Kind(
     "an HA resource is in the error state",
     "HA does not start a resource in the error state, so the guest stays stopped after the cluster is started again.",
     manual_step("Recover the HA resource first, or accept that the guest stays stopped"),
-    pvefleet_step("Show how to recover it", "pvefleet explain HAV-E-0003"),
+    pvefleet_step("Show how to recover it", TaskCall("explain HAV-E-0003")),
     acceptable=True,
 )
 
@@ -45,14 +46,14 @@ SITE_HA_FROZEN = Kind(
     "The HA guests cannot be shut down: shutdown requests are passed to HA, which does not process them while it is "
     "frozen.",
     remark("The shutdown disarms HA in ignore mode by itself"),
-    pvefleet_step("Arm HA first", "pvefleet ha.arm"),
+    pvefleet_step("Arm HA first", TaskCall("ha.arm")),
 )
 
 SITE_SHUTDOWN_NOT_RECORDED = Kind(
     "SIT-I-0006",
     "no cluster shutdown is recorded",
     "It is unknown which guests were running before. Only the guests with onboot: 1 are started.",
-    pvefleet_step("List the guests and their states", "pvefleet guest.list"),
+    pvefleet_step("List the guests and their states", TaskCall("guest.list")),
 )
 
 SITE_CEPH_UNHEALTHY = Kind(
@@ -70,13 +71,13 @@ SITE_NOT_STARTED = Kind(
     "the cluster has not been started after a shutdown",
     "Guests that were running before the shutdown may still be off, and HA may be disarmed. Arming HA alone does not "
     "start the other guests. If you have restored the cluster by hand, cluster.start --discard clears this finding.",
-    pvefleet_step("Start the guests and arm HA", "pvefleet cluster.start"),
+    pvefleet_step("Start the guests and arm HA", TaskCall("cluster.start")),
 )
 
 SITE_AUTO_START_WITHOUT_AGENT = Kind(
     "SIT-W-0021",
     "an automatic start needs the agent",
     "The agent starts the cluster after power returns. Without the agent, you must run cluster.start yourself.",
-    pvefleet_step("Install or update the agent", "pvefleet node.install"),
+    pvefleet_step("Install or update the agent", TaskCall("node.install")),
     acceptable=True,
 )

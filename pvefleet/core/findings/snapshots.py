@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 TEMPLATES_SKIPPED = Kind(
     "SNT-I-0001",
     "templates are skipped",
     "Snapshots cannot be taken of a template, because its disks no longer change.",
     manual_step("exclude the templates with -VMID in the selector", condition="To hide this notice"),
-    pvefleet_step("List them", "pvefleet guest.list --guests {guests}"),
+    pvefleet_step("List them", TaskCall("guest.list --guests {guests}")),
 )
 
 GUESTS_LOCKED_BY_TASK = Kind(
@@ -18,7 +19,7 @@ GUESTS_LOCKED_BY_TASK = Kind(
     "guests are locked by a running task",
     "Each of these guests is processed when its task has finished. The other guests are not delayed.",
     manual_step("Use --wait to set the timeout"),
-    pvefleet_step("Show the locks", "pvefleet guest.list --guests {guests}"),
+    pvefleet_step("Show the locks", TaskCall("guest.list --guests {guests}")),
 )
 
 GUESTS_HAVE_STALE_LOCK = Kind(
@@ -27,7 +28,7 @@ GUESTS_HAVE_STALE_LOCK = Kind(
     "The task that locked these guests is no longer running. The operation fails for them until the lock is "
     "removed. Other guests are not affected.",
     manual_step("Resume a hibernated VM (lock: suspended) with guest.resume"),
-    pvefleet_step("Unlock each of the other guests", "pvefleet guest.unlock {guest}"),
+    pvefleet_step("Unlock each of the other guests", TaskCall("guest.unlock {guest}")),
 )
 
 NODES_UNREAD_OR_READ_ONLY = Kind(
@@ -36,7 +37,7 @@ NODES_UNREAD_OR_READ_ONLY = Kind(
     "The node could not be read, or its /etc/pve is read-only. Unless the node recovers soon, the operation fails "
     "for its guests. Other guests are not affected.",
     pvefleet_step(
-        "Exclude the guests with -@node-NAME in the selector, or check their nodes", "pvefleet cluster.status"
+        "Exclude the guests with -@node-NAME in the selector, or check their nodes", TaskCall("cluster.status")
     ),
 )
 
@@ -46,7 +47,7 @@ SNAPSHOT_NEEDS_FORCE = Kind(
     "The snapshot may exist on all, some or none of the guest's disks. Proxmox VE deletes it only with --force 1, "
     "and then does not check whether it remains on the disks.",
     accept_step("SNT-W-0006:{subject}", condition="To force the deletion"),
-    pvefleet_step("Afterwards, check for leftovers on the disks", "pvefleet snapshot.orphans"),
+    pvefleet_step("Afterwards, check for leftovers on the disks", TaskCall("snapshot.orphans")),
     acceptable=True,
 )
 
@@ -56,7 +57,7 @@ DISKS_LACK_SNAPSHOT = Kind(
     "One cause is a failover to a replica that is older than the snapshot. A normal deletion fails on these "
     "disks and leaves the guest locked; a deletion with --force 1 succeeds.",
     accept_step("SNT-W-0007:{subject}", condition="To force the deletion"),
-    pvefleet_step("Compare the disks with the configuration", "pvefleet snapshot.orphans"),
+    pvefleet_step("Compare the disks with the configuration", TaskCall("snapshot.orphans")),
     acceptable=True,
 )
 
@@ -66,7 +67,7 @@ REPLICATION_RUNS_FIRST = Kind(
     "After a rollback, a replication job has lost its own snapshot and needs a guest snapshot as its base. Proxmox VE "
     "refuses to delete snapshots until the job has run.",
     remark("Nothing needs to be done; the job is run automatically"),
-    pvefleet_step("Show the log of its last run", "pvefleet replication.log --job {subject}"),
+    pvefleet_step("Show the log of its last run", TaskCall("replication.log --job {subject}")),
     routine=True,
 )
 
@@ -75,8 +76,8 @@ REPLICATION_BLOCKS_DELETION = Kind(
     "replication job blocks the deletion of snapshots",
     "The job has lost its own snapshot, so Proxmox VE refuses to delete the guest's snapshots until the job has "
     "run. The job cannot run at present, or its last run has failed.",
-    pvefleet_step("Show why the job cannot run, and how to repair it", "pvefleet replication.status"),
-    pvefleet_step("delete the job", "pvefleet replication.delete {subject}", condition="Alternatively"),
+    pvefleet_step("Show why the job cannot run, and how to repair it", TaskCall("replication.status")),
+    pvefleet_step("delete the job", TaskCall("replication.delete {subject}"), condition="Alternatively"),
 )
 
 LOCK_IS_NOT_STALE = Kind(
@@ -84,7 +85,7 @@ LOCK_IS_NOT_STALE = Kind(
     "lock is not a stale task lock",
     "This lock records a state of the guest, such as hibernation. Without the lock, Proxmox VE would start the "
     "guest as if it had been shut down.",
-    pvefleet_step("Resume the hibernated VM", "pvefleet guest.resume {subject}"),
+    pvefleet_step("Resume the hibernated VM", TaskCall("guest.resume {subject}")),
 )
 
 LOCK_HELD_BY_TASK = Kind(
@@ -99,7 +100,7 @@ LOCK_USE_UNKNOWN = Kind(
     "SNT-E-0012",
     "unknown whether a task holds the guest's lock",
     "The task list of a node that may hold the lock could not be read.",
-    pvefleet_step("Restore access to the node, or confirm that it is down", "pvefleet node.evidence {node}"),
+    pvefleet_step("Restore access to the node, or confirm that it is down", TaskCall("node.evidence {node}")),
 )
 
 ROLLBACK_INTERRUPTED = Kind(
@@ -109,7 +110,7 @@ ROLLBACK_INTERRUPTED = Kind(
     "other.",
     manual_step("Repeat the rollback with snapshot.rollback, which also removes the lock"),
     accept_step("SNT-W-0013", condition="To remove only the lock"),
-    pvefleet_step("List the snapshots of guest {subject}", "pvefleet snapshot.list --guests {subject}"),
+    pvefleet_step("List the snapshots of guest {subject}", TaskCall("snapshot.list --guests {subject}")),
     acceptable=True,
 )
 
@@ -118,7 +119,7 @@ GUEST_NOT_LOCKED = Kind(
     "guest is not locked",
     "There is no lock to remove.",
     remark("Nothing needs to be done"),
-    pvefleet_step("Show the guest", "pvefleet guest.list --guests {subject}"),
+    pvefleet_step("Show the guest", TaskCall("guest.list --guests {subject}")),
     routine=True,
 )
 
@@ -142,7 +143,7 @@ ROLLBACK_DELETES_SNAPSHOTS = Kind(
     "deleted first and cannot be recovered.",
     accept_step("SNT-W-0016:{subject}", condition="To delete them"),
     remark("Without that, only a rollback to {snapshot} is possible"),
-    pvefleet_step("Compare the snapshots", "pvefleet snapshot.list {subject}"),
+    pvefleet_step("Compare the snapshots", TaskCall("snapshot.list {subject}")),
     acceptable=True,
 )
 
@@ -152,7 +153,7 @@ UNMANAGED_SNAPSHOTS_BLOCK = Kind(
     "The disks have newer snapshots that are not in the guest's configuration: another tool created them, or they "
     "were left behind. ZFS can only roll back to the most recent snapshot.",
     manual_step("delete them with zfs destroy", condition="If no tool or operator needs these snapshots"),
-    pvefleet_step("List these snapshots", "pvefleet snapshot.orphans --guests {subject}"),
+    pvefleet_step("List these snapshots", TaskCall("snapshot.orphans --guests {subject}")),
 )
 
 ROLLBACK_IMPOSSIBLE = Kind(
@@ -161,7 +162,7 @@ ROLLBACK_IMPOSSIBLE = Kind(
     "The snapshot is incomplete, is missing on one of the guest's disks, or needs a storage that the node cannot use "
     "or that lacks the space for the rollback.",
     manual_step("Choose another snapshot"),
-    pvefleet_step("List the snapshots", "pvefleet snapshot.list --guests {subject}"),
+    pvefleet_step("List the snapshots", TaskCall("snapshot.list --guests {subject}")),
 )
 
 REPLICAS_ROLLED_BACK = Kind(
@@ -170,7 +171,7 @@ REPLICAS_ROLLED_BACK = Kind(
     "Newer replication snapshots are deleted. The replication job is run after the rollback and brings the replica "
     "to the same state as the guest.",
     remark("Nothing needs to be done"),
-    pvefleet_step("Check the replicas afterwards", "pvefleet replication.status"),
+    pvefleet_step("Check the replicas afterwards", TaskCall("replication.status")),
     routine=True,
 )
 
@@ -180,7 +181,7 @@ REPLICA_NOT_ROLLED_BACK = Kind(
     "The replication job cannot run, so the replica keeps the state from before the rollback, and the next run may "
     "find no common base snapshot.",
     manual_step("Repair the job after the rollback"),
-    pvefleet_step("Find out why it cannot run", "pvefleet replication.status"),
+    pvefleet_step("Find out why it cannot run", TaskCall("replication.status")),
 )
 
 STORAGE_NEARLY_FULL = Kind(
@@ -189,7 +190,7 @@ STORAGE_NEARLY_FULL = Kind(
     "A snapshot retains all data that is overwritten later. A full pool stops every guest on it.",
     manual_step("Free up space"),
     accept_step("SNT-W-0021:{subject}", condition="To take the snapshot anyway"),
-    pvefleet_step("List old snapshots that could be deleted", "pvefleet snapshot.prune @all --keep-last 7"),
+    pvefleet_step("List old snapshots that could be deleted", TaskCall("snapshot.prune @all --keep-last 7")),
     acceptable=True,
 )
 
@@ -198,7 +199,7 @@ ROLLBACK_WOULD_STOP_AND_FAIL = Kind(
     "rollback would stop the guest and then fail",
     "Proxmox VE stops the guest first, and only then finds that it cannot write the guest's configuration.",
     manual_step("Restore quorum on the guest's node first"),
-    pvefleet_step("Check the cluster", "pvefleet cluster.status"),
+    pvefleet_step("Check the cluster", TaskCall("cluster.status")),
 )
 
 SAVED_RAM_BREAKS_REPLICATION = Kind(
@@ -221,7 +222,7 @@ VMS_PAUSE_DURING_DELETION = Kind(
     "These VMs have qcow2 disks with internal snapshots. QEMU blocks a VM until the snapshot is deleted. The more "
     "data was written since the snapshot, the longer this takes.",
     manual_step("Delete the snapshots when the VMs are not in use, or exclude them with -VMID in the selector"),
-    pvefleet_step("List them", "pvefleet guest.list --guests {guests}"),
+    pvefleet_step("List them", TaskCall("guest.list --guests {guests}")),
 )
 
 FREE_SPACE_UNKNOWN = Kind(
@@ -244,7 +245,7 @@ SNAPSHOT_NAME_TAKEN = Kind(
         condition="To keep the existing snapshots, for example when you repeat a partly failed command",
     ),
     pvefleet_step(
-        "choose another name, or have one generated", "pvefleet snapshot.create {guests} auto", condition="Otherwise"
+        "choose another name, or have one generated", TaskCall("snapshot.create {guests} auto"), condition="Otherwise"
     ),
     acceptable=True,
 )
@@ -255,7 +256,7 @@ SNAPSHOTS_UNKNOWN = Kind(
     "The configurations of these guests could not be read or parsed. None of their snapshots is deleted, regardless "
     "of the retention rules.",
     remark("You can still use qm delsnapshot or pct delsnapshot"),
-    pvefleet_step("Show the problem with each guest", "pvefleet guest.list --guests {guests}"),
+    pvefleet_step("Show the problem with each guest", TaskCall("guest.list --guests {guests}")),
 )
 
 ROLLBACK_BLOCKERS_UNKNOWN = Kind(
@@ -271,7 +272,7 @@ HA_RESOURCES_UNKNOWN = Kind(
     "unknown whether the guest is an HA resource",
     "HA would start an HA resource in the middle of a rollback, so the resource is set to 'ignored' beforehand. The "
     "list of HA resources could not be read on any node.",
-    pvefleet_step("Check the HA status", "pvefleet ha.status"),
+    pvefleet_step("Check the HA status", TaskCall("ha.status")),
 )
 
 GUESTS_WITHOUT_DISKS = Kind(
@@ -279,7 +280,7 @@ GUESTS_WITHOUT_DISKS = Kind(
     "guests are skipped because their disks are missing",
     "The disks are missing on the guests' own nodes. The replicas on other nodes are the last copy of their data "
     "and snapshots, so none of these snapshots is deleted.",
-    pvefleet_step("Show the command that starts each guest from its replica", "pvefleet replication.status"),
+    pvefleet_step("Show the command that starts each guest from its replica", TaskCall("replication.status")),
 )
 
 GUEST_WITHOUT_DISKS = Kind(
@@ -288,7 +289,7 @@ GUEST_WITHOUT_DISKS = Kind(
     "There are no disks to roll back. Replicas on other nodes may be the last copy of the guest's data.",
     pvefleet_step(
         "Show the command that starts the guest from a replica, if one exists",
-        "pvefleet replication.status --guests {subject}",
+        TaskCall("replication.status --guests {subject}"),
     ),
 )
 
@@ -303,7 +304,7 @@ SNAPSHOTS_UNSUPPORTED = Kind(
         "Exclude the guests with -VMID in the selector, or move the listed disk to ZFS, LVM-thin, Ceph or a qcow2 file"
     ),
     manual_step("omit --ram", condition="If RAM cannot be saved"),
-    pvefleet_step("List the guests", "pvefleet guest.list --guests {guests}"),
+    pvefleet_step("List the guests", TaskCall("guest.list --guests {guests}")),
     report_once=True,
 )
 
@@ -315,7 +316,7 @@ SNAPSHOT_NAME_TAKEN_ON_DISK = Kind(
     manual_step("Choose another name, or use auto to generate one"),
     pvefleet_step(
         "check whether the existing snapshot can be deleted",
-        "pvefleet snapshot.orphans --guests {guests}",
+        TaskCall("snapshot.orphans --guests {guests}"),
         condition="Alternatively",
     ),
 )
@@ -335,7 +336,7 @@ GUESTS_SKIPPED_STATUS_UNKNOWN = Kind(
     "guests with unknown status are skipped",
     "--only-running selects only guests that are known to be running.",
     manual_step("Select the guests by VMID without --only-running, or restore access to their nodes"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.nodes")),
 )
 
 SNAPSHOT_IN_USE = Kind(
@@ -388,7 +389,7 @@ REPLICA_HOLDS_UNKNOWN = Kind(
     "The replication target or its pool could not be read. This does not block the change, but replication will fail "
     "if a deleted snapshot has a hold or clone on the replica.",
     pvefleet_step(
-        "check the jobs", "pvefleet replication.status", condition="When {subject} and its pools are available"
+        "check the jobs", TaskCall("replication.status"), condition="When {subject} and its pools are available"
     ),
 )
 
@@ -398,5 +399,5 @@ DELETION_IMPOSSIBLE = Kind(
     "Proxmox VE would refuse the deletion, or fail midway and leave the guest locked. The snapshot needs a storage "
     "that the node cannot use, is in a volume chain that the running VM cannot change, or belongs to a guest whose "
     "configuration breaks its replication. To continue with other guests, add -VMID to the selector.",
-    pvefleet_step("shut down the VM first", "pvefleet guest.shutdown {subject}", condition="For a volume chain"),
+    pvefleet_step("shut down the VM first", TaskCall("guest.shutdown {subject}"), condition="For a volume chain"),
 )

@@ -3,6 +3,7 @@
 from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.statements import off_option
+from pvefleet.core.task_call import TaskCall
 
 SITE_UNKNOWN = Kind(
     "SBY-E-0001",
@@ -12,7 +13,7 @@ SITE_UNKNOWN = Kind(
         "Correct the name, or add a table [clusters.{subject}.nodes.NODE] with the address of each of its nodes to "
         "hosts.toml. The nodes need not be reachable"
     ),
-    pvefleet_step("List the clusters", "pvefleet cluster.list"),
+    pvefleet_step("List the clusters", TaskCall("cluster.list")),
 )
 
 SOURCE_BACKUPS_MISSING = Kind(
@@ -20,7 +21,7 @@ SOURCE_BACKUPS_MISSING = Kind(
     "the storage with the other cluster's backups is not available",
     "The backups of the other cluster must be on a storage of their own, because both clusters use the same VMIDs.",
     manual_step("Add or enable the storage, and name it with --backups STORAGE or in the standby table of hosts.toml"),
-    pvefleet_step("Show the backups that this cluster can read", "pvefleet guest.backups"),
+    pvefleet_step("Show the backups that this cluster can read", TaskCall("guest.backups")),
 )
 
 MAPPING_MISSING = Kind(
@@ -39,7 +40,7 @@ VMID_COLLISION = Kind(
     "the VMID belongs to a guest of this cluster",
     "A guest of another cluster never replaces a guest of this cluster, or inherits its volumes or settings. The only "
     "exception is the same guest, after it was shut down and held for the other cluster.",
-    pvefleet_step("Restore the guest under an unused VMID", "pvefleet guest.restore {arguments}"),
+    pvefleet_step("Restore the guest under an unused VMID", TaskCall("guest.restore {arguments}")),
 )
 
 COUNTERPART_MAY_RUN = Kind(
@@ -53,7 +54,7 @@ COUNTERPART_MAY_RUN = Kind(
     ),
     pvefleet_step(
         "shut down and hold the guests on {subject}",
-        "pvefleet -H @{subject} guest.shutdown {guests} --hold-for {here}",
+        TaskCall("-H @{subject} guest.shutdown {guests} --hold-for {here}"),
         condition="If {subject} has quorum",
     ),
 )
@@ -70,7 +71,8 @@ ACTIVE_AT_BOTH_SITES = Kind(
     "hosts.toml. Such a node sends no alert either. If a guest is started at both sites at the same moment, the checks "
     "can pass at both.",
     pvefleet_step(
-        "Shut down and hold the guests on {subject}", "pvefleet -H @{subject} guest.shutdown {guests} --hold-for {here}"
+        "Shut down and hold the guests on {subject}",
+        TaskCall("-H @{subject} guest.shutdown {guests} --hold-for {here}"),
     ),
 )
 
@@ -85,7 +87,7 @@ COUNTERPART_IS_NEWER = Kind(
         "--from {subject}",
         condition="Otherwise",
     ),
-    pvefleet_step("Check the backups", "pvefleet guest.backups {guests}"),
+    pvefleet_step("Check the backups", TaskCall("guest.backups {guests}")),
     acceptable=True,
 )
 
@@ -94,14 +96,14 @@ GUESTS_RUN_AT_NO_SITE = Kind(
     "guests are held here and are not known to run at the other site",
     "The guests start at boot or through HA, but are held for another cluster, which does not respond or has "
     "stopped them.",
-    pvefleet_step("", "pvefleet -H @{here} guest.start {guests}", condition="To run the guests here"),
+    pvefleet_step("", TaskCall("-H @{here} guest.start {guests}"), condition="To run the guests here"),
 )
 
 SITE_NOT_CHECKED = Kind(
     "SBY-W-0012",
     "the old site responds, but its guests could not be read",
     "It is unknown whether the old site runs the guests that the standby has taken over.",
-    pvefleet_step("Check the old site", "pvefleet -H @{subject} cluster.status"),
+    pvefleet_step("Check the old site", TaskCall("-H @{subject} cluster.status")),
 )
 
 STANDBY_CAN_TAKE_OVER = Kind(
@@ -112,7 +114,7 @@ STANDBY_CAN_TAKE_OVER = Kind(
     "leads to the status of the standby.",
     pvefleet_step(
         "stop the sync and prune jobs of its backups, and restore its guests on {standby}",
-        "pvefleet -H @{standby} guest.restore @all --from {subject}",
+        TaskCall("-H @{standby} guest.restore @all --from {subject}"),
         condition="If the site is lost",
     ),
 )
@@ -122,7 +124,7 @@ STANDBY_NOT_CHECKED = Kind(
     "the standby could not be checked before a start",
     "If the standby has taken over guests, their instances here are outdated, and would run at both sites.",
     accept_step("SBY-W-0014", condition="If you know that {subject} has not taken over any of the guests"),
-    pvefleet_step("check the standby", "pvefleet -H @{subject} cluster.status", condition="Otherwise"),
+    pvefleet_step("check the standby", TaskCall("-H @{subject} cluster.status"), condition="Otherwise"),
     acceptable=True,
 )
 
@@ -131,7 +133,7 @@ HELD_GUESTS_RUN = Kind(
     "guests are running although they are held for another cluster",
     "The guests were started with qm or pct, or in the web interface. They get no backups, and do not start again "
     "after a reboot.",
-    pvefleet_step("Check {subject}, and release the guests", "pvefleet -H @{here} guest.start {guests}"),
+    pvefleet_step("Check {subject}, and release the guests", TaskCall("-H @{here} guest.start {guests}")),
 )
 
 GUESTS_TAKEN_OVER = Kind(
@@ -139,7 +141,9 @@ GUESTS_TAKEN_OVER = Kind(
     "guests were taken over from another cluster",
     "The guests were restored from the other cluster's backups. pvefleet cannot stop that cluster from starting its "
     "own instances when it returns.",
-    pvefleet_step("", "pvefleet -H @{here} runbook.show site-return", condition="To return the guests to the old site"),
+    pvefleet_step(
+        "", TaskCall("-H @{here} runbook.show site-return"), condition="To return the guests to the old site"
+    ),
 )
 
 HELD_FOR_OTHER_SITE = Kind(
@@ -151,7 +155,7 @@ HELD_FOR_OTHER_SITE = Kind(
     "start or in the web interface.",
     pvefleet_step(
         "start them here",
-        "pvefleet -H @{here} guest.start {guests} --plan",
+        TaskCall("-H @{here} guest.start {guests} --plan"),
         condition="When {subject} is off or has held the guests",
     ),
 )
@@ -162,12 +166,12 @@ SOURCE_GUESTS_UNKNOWN = Kind(
     "Only the backups show which guests the other cluster had. A guest without a backup is not reported, a deleted "
     "guest may be restored, and a guest that only HA started stays stopped.",
     manual_step("add --config-backup PATH", condition="If you have a file from cluster.backup"),
-    pvefleet_step("Review the backups", "pvefleet guest.backups"),
+    pvefleet_step("Review the backups", TaskCall("guest.backups")),
 )
 
 STANDBY_NOT_READ = Kind(
     "SBY-I-0023",
     "the standby could not be read",
     "A takeover by the standby would not be noticed. That is expected if the standby is usually powered off.",
-    pvefleet_step("Check the standby", "pvefleet -H @{subject} cluster.status"),
+    pvefleet_step("Check the standby", TaskCall("-H @{subject} cluster.status")),
 )

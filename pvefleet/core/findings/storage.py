@@ -3,12 +3,13 @@
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 DISK_FULL = Kind(
     "STO-W-0001",
     "disk or storage is nearly full",
     "A node with a full root disk cannot write to /etc/pve. Guests on a full storage stall.",
-    pvefleet_step("Follow the runbook for a full disk", "pvefleet runbook.show disk-full --set node={subject}"),
+    pvefleet_step("Follow the runbook for a full disk", TaskCall("runbook.show disk-full --set node={subject}")),
 )
 
 STORAGE_NOT_ONLINE = Kind(
@@ -39,7 +40,7 @@ GUESTS_ON_HUNG_STORAGE = Kind(
     "The storage's network mount hangs or fails, so the guests stall or get I/O errors. Most guests continue when the "
     "server responds again.",
     remark("Leave the guests running, and do not run df or list the mount"),
-    pvefleet_step("Follow the runbook", "pvefleet runbook.show storage-hangs --set storage={subject}"),
+    pvefleet_step("Follow the runbook", TaskCall("runbook.show storage-hangs --set storage={subject}")),
 )
 
 MOUNT_HANGS = Kind(
@@ -63,7 +64,7 @@ STORAGE_MAY_HANG = Kind(
     manual_step("Check the storage's server"),
     pvefleet_step(
         "follow the runbook",
-        "pvefleet runbook.show storage-hangs --set storage={subject}",
+        TaskCall("runbook.show storage-hangs --set storage={subject}"),
         condition="If it does not respond",
     ),
 )
@@ -81,7 +82,7 @@ FULL_DISK_RESETS_NODE = Kind(
         node="{subject}",
         condition="If writes to /etc/pve fail",
     ),
-    pvefleet_step("Follow the runbook for a full disk", "pvefleet runbook.show disk-full --set node={subject}"),
+    pvefleet_step("Follow the runbook for a full disk", TaskCall("runbook.show disk-full --set node={subject}")),
 )
 
 _UNKNOWN_PLUGIN = (
@@ -93,7 +94,7 @@ SHARING_NOT_CHECKED = Kind(
     "STO-I-0009",
     "it was not checked whether a third-party storage is shared",
     _UNKNOWN_PLUGIN,
-    pvefleet_step("Run the full check, which asks Proxmox VE", "pvefleet cluster.check"),
+    pvefleet_step("Run the full check, which asks Proxmox VE", TaskCall("cluster.check")),
 )
 
 SHARING_UNKNOWN = Kind(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 CONSENSUS_TOO_SHORT = Kind(
     "TOT-E-0001",
@@ -12,7 +13,7 @@ CONSENSUS_TOO_SHORT = Kind(
     "can agree on it, which causes unnecessary membership changes. Corosync accepts such a value without a warning.",
     pvefleet_step(
         "Unset consensus, so that corosync uses 1.2 times the effective token timeout",
-        "pvefleet cluster.set-totem --set consensus=",
+        TaskCall("cluster.set-totem --set consensus="),
     ),
 )
 
@@ -22,7 +23,7 @@ CONSENSUS_TOO_SHORT_TO_GROW = Kind(
     "The consensus timeout is long enough now, but it is a fixed value, and each additional node increases the token "
     "timeout.",
     pvefleet_step(
-        "Unset consensus, so that it grows with the token timeout", "pvefleet cluster.set-totem --set consensus="
+        "Unset consensus, so that it grows with the token timeout", TaskCall("cluster.set-totem --set consensus=")
     ),
     acceptable=True,
 )
@@ -32,7 +33,7 @@ CONSENSUS_SET_EXPLICITLY = Kind(
     "corosync consensus timeout is set explicitly",
     "A fixed consensus timeout does not follow the token timeout, which changes whenever a node is added or removed.",
     pvefleet_step(
-        "unset consensus", "pvefleet cluster.set-totem --set consensus=", condition="Unless you need a fixed value"
+        "unset consensus", TaskCall("cluster.set-totem --set consensus="), condition="Unless you need a fixed value"
     ),
 )
 
@@ -44,7 +45,7 @@ TIMEOUTS_TOO_LONG_FOR_HA = Kind(
     "detect a failure.",
     pvefleet_step(
         "Remove the guests from HA first, or reduce how much each node adds to the token timeout",
-        "pvefleet cluster.set-totem --set token= --set token_coefficient=125 --set consensus= --plan",
+        TaskCall("cluster.set-totem --set token= --set token_coefficient=125 --set consensus= --plan"),
     ),
     acceptable=True,
 )
@@ -54,7 +55,7 @@ TIMERS_REJECTED = Kind(
     "corosync would reject the timer values",
     "With these values, a configuration reload would fail, and corosync would not start after a restart.",
     manual_step("Change the value shown in the evidence"),
-    pvefleet_step("Show the current timers", "pvefleet cluster.corosync"),
+    pvefleet_step("Show the current timers", TaskCall("cluster.corosync")),
 )
 
 TOKEN_VERY_SHORT = Kind(
@@ -63,7 +64,7 @@ TOKEN_VERY_SHORT = Kind(
     "With a token timeout below one second, a busy node or network is enough to break the corosync membership.",
     pvefleet_step(
         "use corosync's default of 3000 ms",
-        "pvefleet cluster.set-totem --set token=",
+        TaskCall("cluster.set-totem --set token="),
         condition="Unless your measurements support a lower value",
     ),
     acceptable=True,
@@ -76,8 +77,9 @@ LINK_FAILURE_DETECTED_LATE = Kind(
     "change.",
     pvefleet_step(
         "Unset the knet ping timers, so that they are derived from the token timeout",
-        "pvefleet cluster.set-totem --set interface.{link}.knet_ping_interval= --set "
-        "interface.{link}.knet_ping_timeout=",
+        TaskCall(
+            "cluster.set-totem --set interface.{link}.knet_ping_interval= --set interface.{link}.knet_ping_timeout="
+        ),
     ),
     acceptable=True,
 )
@@ -86,7 +88,7 @@ SETTING_REQUIRES_RESTART = Kind(
     "TOT-I-0008",
     "setting requires a corosync restart",
     "The setting is written to corosync.conf, but corosync reads it only at startup.",
-    pvefleet_step("Restart corosync on one node at a time", "pvefleet cluster.restart-corosync"),
+    pvefleet_step("Restart corosync on one node at a time", TaskCall("cluster.restart-corosync")),
 )
 
 LINK_TIMERS_NEED_RELOAD = Kind(
@@ -96,7 +98,7 @@ LINK_TIMERS_NEED_RELOAD = Kind(
     "the old values stay in effect until the next reload. Proxmox VE's corosync 3.1.10 and later apply them "
     "immediately.",
     remark("No action is needed; the next reload updates the link timers"),
-    pvefleet_step("Show the running values", "pvefleet cluster.corosync"),
+    pvefleet_step("Show the running values", TaskCall("cluster.corosync")),
     routine=True,
 )
 
@@ -105,7 +107,7 @@ TOTEM_UNCHANGED = Kind(
     "corosync settings are unchanged",
     "Every setting already has the requested value.",
     remark("No action is needed"),
-    pvefleet_step("Show the current settings", "pvefleet cluster.corosync"),
+    pvefleet_step("Show the current settings", TaskCall("cluster.corosync")),
     routine=True,
 )
 
@@ -116,7 +118,7 @@ TOKEN_ADJUSTED = Kind(
     "the token setting is adjusted so that the effective token timeout stays the same. Without link 0, the timeout "
     "does not grow when nodes are added.",
     remark("No action is needed"),
-    pvefleet_step("Show the current settings", "pvefleet cluster.corosync"),
+    pvefleet_step("Show the current settings", TaskCall("cluster.corosync")),
     routine=True,
 )
 
@@ -125,7 +127,7 @@ TOTEM_WITHOUT_EFFECT = Kind(
     "corosync setting has no effect with knet",
     "Corosync accepts the setting, but only its legacy transports use it.",
     manual_step("Omit this setting"),
-    pvefleet_step("Show the current settings", "pvefleet cluster.corosync"),
+    pvefleet_step("Show the current settings", TaskCall("cluster.corosync")),
 )
 
 TOKEN_CHANGES = Kind(
@@ -135,7 +137,7 @@ TOKEN_CHANGES = Kind(
     "explicit token setting that could be lowered to compensate.",
     pvefleet_step(
         "lower the coefficient afterwards",
-        "pvefleet cluster.set-totem --set token_coefficient=125",
+        TaskCall("cluster.set-totem --set token_coefficient=125"),
         condition="If the new timeout is too long",
     ),
 )
@@ -146,7 +148,7 @@ VERSION_WOULD_NOT_INCREASE = Kind(
     "pmxcfs rejects a corosync.conf with a lower config_version and reports this only in its log. Reusing the current "
     "version would give two different files the same version.",
     manual_step("Use a config_version above every version that any node has in its files or is running"),
-    pvefleet_step("Show the versions", "pvefleet cluster.corosync"),
+    pvefleet_step("Show the versions", TaskCall("cluster.corosync")),
 )
 
 EDIT_CHANGES_UNRELATED_PARTS = Kind(
@@ -156,7 +158,7 @@ EDIT_CHANGES_UNRELATED_PARTS = Kind(
     remark("This is a bug in pvefleet or an error in corosync.conf"),
     pvefleet_step(
         "Please report it, and attach the directory that this command creates",
-        "pvefleet cluster.corosync --record pvefleet-report --anonymize",
+        TaskCall("cluster.corosync --record pvefleet-report --anonymize"),
     ),
 )
 
@@ -167,7 +169,7 @@ ADDRESS_WOULD_CHANGE_IN_PLACE = Kind(
     "have a version that no node is running.",
     pvefleet_step(
         "Remove the link and add it again with the new address",
-        "pvefleet cluster.change-link --link {link} --address {node}={address}",
+        TaskCall("cluster.change-link --link {link} --address {node}={address}"),
     ),
 )
 
@@ -176,7 +178,7 @@ LINKS_WOULD_DIFFER = Kind(
     "nodes would have different corosync links",
     "Corosync rejects a configuration in which a node lacks a link that other nodes have.",
     manual_step("Specify an address for every node"),
-    pvefleet_step("Show the current links", "pvefleet cluster.links"),
+    pvefleet_step("Show the current links", TaskCall("cluster.links")),
 )
 
 CONF_WOULD_BE_MISPARSED = Kind(
@@ -185,14 +187,14 @@ CONF_WOULD_BE_MISPARSED = Kind(
     "Corosync and Proxmox VE use different parsers. Syntax that only one of them accepts causes a failure at the next "
     "start or join.",
     manual_step("Use the format that pvecm writes: one 'key: value' per line, and comments on separate lines"),
-    pvefleet_step("Check how the file is parsed", "pvefleet cluster.corosync"),
+    pvefleet_step("Check how the file is parsed", TaskCall("cluster.corosync")),
 )
 
 NO_SUCH_LINK = Kind(
     "EDT-E-0006",
     "invalid corosync link number",
     "Links are numbered 0 to 7. A link must exist to be removed or changed, and must not exist to be added.",
-    pvefleet_step("List the existing links", "pvefleet cluster.links"),
+    pvefleet_step("List the existing links", TaskCall("cluster.links")),
 )
 
 ADDRESSES_DO_NOT_MATCH_NODES = Kind(
@@ -200,7 +202,7 @@ ADDRESSES_DO_NOT_MATCH_NODES = Kind(
     "link addresses do not match the cluster's nodes",
     "A corosync link needs exactly one address for each node of the cluster.",
     manual_step("Pass --address NODE=IP for each node, or add the addresses to hosts.toml"),
-    pvefleet_step("Show the current links", "pvefleet cluster.links"),
+    pvefleet_step("Show the current links", TaskCall("cluster.links")),
 )
 
 NOT_A_LINK_ADDRESS = Kind(
@@ -217,7 +219,7 @@ DUPLICATE_LINK_ADDRESS = Kind(
     "duplicate corosync link address",
     "If two nodes or two links share an address, corosync starts but does not work.",
     manual_step("Use a unique address for each node and link"),
-    pvefleet_step("Show the current links", "pvefleet cluster.links"),
+    pvefleet_step("Show the current links", TaskCall("cluster.links")),
 )
 
 ADDRESS_NOT_ON_NODE = Kind(
@@ -233,7 +235,7 @@ MIXED_ADDRESS_FAMILIES = Kind(
     "corosync link mixes IPv4 and IPv6",
     "The addresses of one link must be either all IPv4 or all IPv6.",
     manual_step("Use one address family for the link"),
-    pvefleet_step("Show the current links", "pvefleet cluster.links"),
+    pvefleet_step("Show the current links", TaskCall("cluster.links")),
 )
 
 ADDRESS_NO_PING_REPLY = Kind(
@@ -251,7 +253,7 @@ NODE_WOULD_LOSE_ALL_LINKS = Kind(
     "nodes would have no connected corosync link",
     "None of the remaining links is currently reported as connected by both nodes.",
     manual_step("Repair another link between these nodes first"),
-    pvefleet_step("Show the link states", "pvefleet cluster.links"),
+    pvefleet_step("Show the link states", TaskCall("cluster.links")),
 )
 
 QDEVICE_NEEDS_LINK_0 = Kind(
@@ -259,7 +261,7 @@ QDEVICE_NEEDS_LINK_0 = Kind(
     "QDevice requires corosync link 0",
     "corosync-qdevice determines the node's address from ring0_addr and fails without it.",
     pvefleet_step(
-        "Remove the QDevice before the change, and set it up again afterwards", "pvefleet cluster.qdevice-remove"
+        "Remove the QDevice before the change, and set it up again afterwards", TaskCall("cluster.qdevice-remove")
     ),
 )
 
@@ -268,7 +270,7 @@ NO_LINK_0 = Kind(
     "cluster would have no corosync link 0",
     "Corosync works without link 0, but a QDevice cannot be set up, and older tools expect ring0_addr.",
     manual_step("keep link 0 and remove another link", condition="If possible"),
-    pvefleet_step("List the links", "pvefleet cluster.links"),
+    pvefleet_step("List the links", TaskCall("cluster.links")),
 )
 
 RELOAD_ACROSS_VERSIONS = Kind(
@@ -294,7 +296,7 @@ RESTART_PENDING = Kind(
     "DRF-W-0002",
     "corosync restart is pending",
     "corosync.conf has changed settings that corosync reads only at startup.",
-    pvefleet_step("Restart corosync on one node at a time", "pvefleet cluster.restart-corosync"),
+    pvefleet_step("Restart corosync on one node at a time", TaskCall("cluster.restart-corosync")),
     acceptable=True,
 )
 
@@ -305,7 +307,7 @@ SAME_VERSION_OTHER_CONTENT = Kind(
     manual_step(
         "Write the correct content to /etc/pve/corosync.conf with a config_version above all existing versions"
     ),
-    pvefleet_step("Show the differences", "pvefleet cluster.corosync"),
+    pvefleet_step("Show the differences", TaskCall("cluster.corosync")),
 )
 
 RELOAD_REJECTED = Kind(
@@ -326,7 +328,7 @@ ADDRESS_CHANGED_IN_PLACE = Kind(
         "Restore the old address in /etc/pve/corosync.conf with a higher config_version, then change it with "
         "cluster.change-link"
     ),
-    pvefleet_step("Show the addresses", "pvefleet cluster.links"),
+    pvefleet_step("Show the addresses", TaskCall("cluster.links")),
 )
 
 QUORUM_WOULD_BE_LOST = Kind(
@@ -335,7 +337,7 @@ QUORUM_WOULD_BE_LOST = Kind(
     "Without this node's votes, another node would lose quorum. /etc/pve would become read-only, and nodes with an "
     "armed HA watchdog would self-fence.",
     manual_step("Restore the missing votes first"),
-    pvefleet_step("Check the nodes and the QDevice", "pvefleet cluster.status"),
+    pvefleet_step("Check the nodes and the QDevice", TaskCall("cluster.status")),
 )
 
 QUORUM_STATUS_UNREAD = Kind(
@@ -344,7 +346,7 @@ QUORUM_STATUS_UNREAD = Kind(
     "The effect on quorum is calculated from every node's own status. A node that could not be read might be the node "
     "that loses quorum.",
     manual_step("Restore access to {subject} first"),
-    pvefleet_step("Check why it could not be read", "pvefleet cluster.status"),
+    pvefleet_step("Check why it could not be read", TaskCall("cluster.status")),
 )
 
 MEMBERSHIP_DISPUTED = Kind(
@@ -352,7 +354,7 @@ MEMBERSHIP_DISPUTED = Kind(
     "nodes disagree on the corosync membership",
     "The effect on quorum cannot be calculated while the nodes report different members.",
     manual_step("Wait until the membership is stable"),
-    pvefleet_step("Show each node's membership", "pvefleet cluster.status"),
+    pvefleet_step("Show each node's membership", TaskCall("cluster.status")),
 )
 
 WOULD_WAIT_FOR_ALL = Kind(
@@ -361,7 +363,7 @@ WOULD_WAIT_FOR_ALL = Kind(
     "With wait_for_all, a node that starts is not quorate until all nodes have been online at the same time, and at "
     "least one node is offline.",
     manual_step("Bring the offline nodes back first"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
 )
 
 UNSUPPORTED_VOTEQUORUM_OPTION = Kind(
@@ -369,7 +371,7 @@ UNSUPPORTED_VOTEQUORUM_OPTION = Kind(
     "unsupported votequorum option",
     "votequorum is running with an option for which pvefleet cannot calculate the effect on quorum.",
     manual_step("Perform the operation manually, following the votequorum(5) manual page"),
-    pvefleet_step("Show the quorum settings", "pvefleet cluster.corosync"),
+    pvefleet_step("Show the quorum settings", TaskCall("cluster.corosync")),
 )
 
 EXPECTED_VOTES_OUT_OF_RANGE = Kind(
@@ -377,5 +379,5 @@ EXPECTED_VOTES_OUT_OF_RANGE = Kind(
     "expected votes value is out of range",
     "Corosync rejects a value below the number of votes present. While the cluster is quorate, it also rejects a "
     "value for which the present votes would not be a majority.",
-    pvefleet_step("Use a valid number of expected votes", "pvefleet cluster.expected {votes}"),
+    pvefleet_step("Use a valid number of expected votes", TaskCall("cluster.expected {votes}")),
 )

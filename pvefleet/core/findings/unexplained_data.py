@@ -2,13 +2,14 @@
 
 from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 
 UNEXPLAINED_DISKS = Kind(
     "DAT-W-0001",
     "a guest has disks that its configuration does not explain",
     "The configuration may be older than the disks: a disk was added or moved, or the guest was migrated. The guest "
     "would run on outdated data, and replication deletes a replicated disk that the configuration lacks.",
-    pvefleet_step("Find out which disks are current", "pvefleet node.restore {node}"),
+    pvefleet_step("Find out which disks are current", TaskCall("node.restore {node}")),
     acceptable=True,
     per_subject=True,
 )
@@ -19,7 +20,7 @@ DATA_WITHOUT_CONFIG = Kind(
     "/etc/pve was rebuilt from a backup, and the guest was probably created after that backup was made. If the guest "
     "was destroyed on purpose, waive this finding, and end the warning of cluster.status with guest.start "
     "--discard. It becomes a note 30 days after the rebuild.",
-    pvefleet_step("Find out how to get the guest back", "pvefleet node.restore {node}"),
+    pvefleet_step("Find out how to get the guest back", TaskCall("node.restore {node}")),
 )
 
 LEFTOVER_DATA = Kind(
@@ -36,7 +37,7 @@ DATA_NOT_COMPARED = Kind(
     "It may have disks or backups that are newer than the data which the configuration refers to.",
     manual_step("Restore {subject} or bring it online, and repeat the command"),
     accept_step("DAT-W-0004:{subject}", condition="If {subject} is permanently lost"),
-    pvefleet_step("Show the cause", "pvefleet cluster.check"),
+    pvefleet_step("Show the cause", TaskCall("cluster.check")),
     acceptable=True,
 )
 

@@ -14,7 +14,7 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, Undelivered, UsageError
 from pvefleet.core.formatting import count
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.journal_copies import KnownRun, read_runs
 from pvefleet.facts.advice_needs import CONFIRM_OWED_GUEST, FIND_OLD_VOLUMES, SALVAGE_DATA
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE, WAIVERS_FILE, Channel
@@ -60,7 +60,7 @@ def send_due_alerts(fleet: Fleet) -> AgentReport:
     if settings is None:
         raise Refused(
             "alerts are not configured on this host" if fleet.origin_node else "--alerts works only on a cluster node",
-            hint=pvefleet_step("check the alert settings of the nodes", f"{PROGRAM} node.test-alert"),
+            hint=pvefleet_step("check the alert settings of the nodes", TaskCall("node.test-alert")),
         )
     outbox, problems = _outbox(fleet, settings), list[str]()
     try:

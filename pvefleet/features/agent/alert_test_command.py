@@ -16,6 +16,7 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.alerts import SETTINGS_FILE, Channel
 from pvefleet.features.agent import installation
 from pvefleet.features.agent.alerts.event import AlertEvent, EventState, event_document
@@ -42,7 +43,7 @@ def send_test_alerts(fleet: Fleet) -> AlertTestReport:
     else:
         cluster, rows = fleet.cluster, tuple(_test_targets(fleet))
     if all(row.state is AlertTestState.OFF for row in rows):
-        hint = pvefleet_step("write alerts.toml next to hosts.toml, then run", f"{PROGRAM} node.install")
+        hint = pvefleet_step("write alerts.toml next to hosts.toml, then run", TaskCall("node.install"))
         raise Refused(f"alerts are not configured on {', '.join(row.node for row in rows)}", hint=hint)
     return AlertTestReport(cluster, rows)
 

@@ -25,8 +25,8 @@ from pvefleet.cli.registry import view_of
 from pvefleet.cli.views.present import present_plan
 from pvefleet.core.formatting import count
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.alerts import (
     ALERTS_DIRECTORY,
     CHANNELS_FILE,
@@ -89,7 +89,7 @@ def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
 
     rows = tuple(with_configuration(_plan_install(entry.name, installations[entry.name])) for entry in fleet.targets)
     report = AgentReport(fleet.cluster, "install the agent", rows)
-    task = f"{PROGRAM} node.install --file {shlex.quote(file)}" if file else f"{PROGRAM} node.install"
+    task = TaskCall("node.install --file", file) if file else TaskCall("node.install")
     if not (names := _confirm_nodes(fleet, report, plan=plan, yes=yes)):
         return _with_results(report, (), task)
     keys = {
@@ -106,7 +106,7 @@ def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
         )
     report = _with_results(report, done, task)
     if configuration.alerts and configuration.alerts.channels and not report.next_command:
-        return replace(report, next_command=" ".join((PROGRAM, "node.test-alert", *fleet.selected_node_names)))
+        return replace(report, next_command=TaskCall("node.test-alert", *fleet.selected_node_names))
     return report
 
 
@@ -116,8 +116,8 @@ def uninstall(fleet: Fleet, *, plan: bool, yes: bool) -> AgentReport:
     rows = tuple(_plan_removal(entry.name, installations[entry.name]) for entry in fleet.targets)
     report = AgentReport(fleet.cluster, "remove the agent", rows)
     if not (names := _confirm_nodes(fleet, report, plan=plan, yes=yes)):
-        return _with_results(report, (), f"{PROGRAM} node.uninstall")
-    return _with_results(report, run_on_nodes(fleet, names, _remove, _SECONDS), f"{PROGRAM} node.uninstall")
+        return _with_results(report, (), TaskCall("node.uninstall"))
+    return _with_results(report, run_on_nodes(fleet, names, _remove, _SECONDS), TaskCall("node.uninstall"))
 
 
 def _inspect_nodes(fleet: Fleet) -> dict[str, InstallState]:
@@ -168,10 +168,10 @@ def _confirm_nodes(fleet: Fleet, report: AgentReport, *, plan: bool, yes: bool) 
     return names
 
 
-def _with_results(plan: AgentReport, results: Sequence[AgentRow], task: str) -> AgentReport:
+def _with_results(plan: AgentReport, results: Sequence[AgentRow], task: TaskCall) -> AgentReport:
     rows = tuple({row.node: row for row in (*plan.nodes, *results)}.values())
     remaining = [row.node for row in rows if row.state not in (AgentState.DONE, AgentState.ALREADY)]
-    return replace(plan, nodes=rows, next_command=f"{task} {' '.join(remaining)}" if remaining else "")
+    return replace(plan, nodes=rows, next_command=task.plus(*remaining) if remaining else "")
 
 
 def _install(

@@ -13,7 +13,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import size
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.node_runtime.programs import python_program
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts import peers
 from pvefleet.facts.agent.black_box import FOLDER, PEERS
 from pvefleet.facts.cluster import RawFacts
@@ -54,11 +54,11 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
     unread = _nodes_with_unknown_agent(facts)
     if not keepers and unread:
         message = f"no black box was written: {', '.join(unread)} could not be read ({next(iter(unread.values()))})"
-        raise Refused(message, hint=pvefleet_step("check the nodes", f"{PROGRAM} cluster.nodes"))
+        raise Refused(message, hint=pvefleet_step("check the nodes", TaskCall("cluster.nodes")))
     if not keepers:
         raise Refused(
             "the agent is not installed on any reachable node",
-            hint=pvefleet_step("install it", f"{PROGRAM} node.install"),
+            hint=pvefleet_step("install it", TaskCall("node.install")),
         )
     packed = recording.as_zip(raw, rpo_seconds=fleet.policy.rpo_seconds)
     summaries = {summary.node: summary.line for summary in black_box_content.node_summaries(facts)}

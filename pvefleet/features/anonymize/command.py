@@ -19,7 +19,7 @@ from pvefleet.cli.task_definition import TaskDefinition
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import PvefleetError, UsageError
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster import RawFacts
 from pvefleet.facts.replay import recording
 from pvefleet.facts.replay.memory import MemoryRecording
@@ -64,9 +64,7 @@ class AnonymizedRecording:
         if self.task.records_journals:
             raise UsageError(
                 f"{self.task.path} does not support --anonymize: its recording contains journal messages",
-                hint=pvefleet_step(
-                    "record the cluster's state", f"{PROGRAM} cluster.check --record report --anonymize"
-                ),
+                hint=pvefleet_step("record the cluster's state", TaskCall("cluster.check --record report --anonymize")),
             )
         if not source_options["record"]:
             raise UsageError("--anonymize requires --record", hint="add --record with a new directory")

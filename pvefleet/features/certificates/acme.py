@@ -14,7 +14,7 @@ from typing import ClassVar
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.lanes import Lane
@@ -168,7 +168,7 @@ class AddAcmePlugin(Procedure[AcmeNode]):
         """Choose the node that adds the plugin. Refuse if the plugin name is taken."""
         chosen = _choose_node(facts)
         if acme.has_plugin(facts, node=chosen.node, plugin=self.plugin).met:
-            hint = suggest(f"{PROGRAM} cluster.acme-status")
+            hint = suggest(TaskCall("cluster.acme-status"))
             raise Refused(f"ACME plugin {self.plugin} already exists", hint=hint)
         return chosen
 
@@ -252,7 +252,7 @@ class OrderCertificate(Procedure[OrderPremise]):
             raise Refused(f"the ACME settings of {self.node} could not be read")
         if not self.domains and not config.domains:
             message = f"no ACME domain is configured for {self.node}; pass --domain NAME or --domain NAME=PLUGIN"
-            raise Refused(message, hint=suggest(f"{PROGRAM} --help cluster.acme-order"))
+            raise Refused(message, hint=suggest(TaskCall("--help cluster.acme-order")))
         return OrderPremise(dict(config.settings), custom_certificate.current_fingerprint(facts, self.node))
 
     def lanes(self, premise: OrderPremise) -> Iterator[Lane]:

@@ -24,6 +24,7 @@ from pvefleet.core.findings.certificates import (
 from pvefleet.core.findings.config import CONF_FAILS_RESTART
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
@@ -56,7 +57,7 @@ _CHECK_PROXY = (
     native_step("Check the load and pveproxy on {subject}", "uptime; systemctl status pveproxy", node="{subject}"),
     pvefleet_step(
         "follow the runbook",
-        "pvefleet runbook.show web-interface-down --set node={subject}",
+        TaskCall("runbook.show web-interface-down --set node={subject}"),
         condition="If the load is normal and pveproxy still hangs",
     ),
 )
@@ -164,7 +165,7 @@ _RENEWALS = {
             manual_step("Install a new custom certificate with cluster.cert-set"),
             pvefleet_step(
                 "order a new one instead",
-                "pvefleet -H {subject} cluster.acme-order",
+                TaskCall("-H {subject} cluster.acme-order"),
                 condition="If the certificate came from ACME",
             ),
         )

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.certificates import PRIVATE_KEY_UNUSABLE
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.certificates.sources.key_pairs import KeyPair, KeyRole, KeyState
@@ -16,13 +17,13 @@ RESTORE_CA = (
     manual_step("Restore the CA's certificate and key from a backup before pveproxy restarts on any node"),
     pvefleet_step(
         "create a new CA, which changes all fingerprints",
-        "pvefleet cluster.renew-certs --authority",
+        TaskCall("cluster.renew-certs --authority"),
         condition="Without a backup",
     ),
 )
 _FIXES = {
     KeyRole.CA: RESTORE_CA,
-    KeyRole.NODE: (pvefleet_step("Issue a new node certificate", "pvefleet -H {subject} cluster.renew-certs"),),
+    KeyRole.NODE: (pvefleet_step("Issue a new node certificate", TaskCall("-H {subject} cluster.renew-certs")),),
     KeyRole.CUSTOM: (
         (
             manual_step("Install the certificate and its key again with cluster.cert-set or cluster.acme-order"),

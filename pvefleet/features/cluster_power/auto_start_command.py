@@ -14,8 +14,8 @@ from pvefleet.cli.stored_run import stored_procedure
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
 from pvefleet.core.node import Node
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import run_state
 from pvefleet.engine.journal_copies import KnownRun
@@ -38,7 +38,7 @@ def start_if_requested(fleet: Fleet, options: ChangeOptions, *, discard: bool = 
     if not fleet.origin_node:
         raise UsageError(
             "--auto works only on a cluster node",
-            hint=pvefleet_step("start the cluster now", f"{PROGRAM} cluster.start"),
+            hint=pvefleet_step("start the cluster now", TaskCall("cluster.start")),
         )
     try:
         return _start(fleet)
@@ -86,11 +86,11 @@ def _require_open_request(fleet: Fleet, known: Sequence[KnownRun], shutdown: Mar
             raise Refused(f"{still_up[0]} has not been powered off and on since the shutdown")
     elif state is not StartState.STARTING:
         _set_state(fleet, fleet.nodes, shutdown, state)
-        raise Refused("no automatic start is requested", hint=suggest(f"{PROGRAM} cluster.status"))
+        raise Refused("no automatic start is requested", hint=suggest(TaskCall("cluster.status")))
     elif not is_retry:
         # Another node may still have to retry the start.
         _set_state(fleet, [node for node in fleet.nodes if node.name == fleet.origin_node], shutdown, state)
-        raise Refused("cluster.start has already been started", hint=suggest(f"{PROGRAM} run.show"))
+        raise Refused("cluster.start has already been started", hint=suggest(TaskCall("run.show")))
 
 
 def _interrupted_start(fleet: Fleet, known: Sequence[KnownRun], shutdown: MarkedShutdown) -> str:

@@ -18,8 +18,8 @@ from pvefleet.core.errors import NotUnderstood, PvefleetError, Refused, UsageErr
 from pvefleet.core.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.core.findings.site import SITE_NODE_UNREACHABLE
 from pvefleet.core.formatting import duration, listed
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies, lease
 from pvefleet.engine.codec import Excerpt
 from pvefleet.engine.guard import BASE, CLUSTER_LOCK, SET_ENVIRONMENT
@@ -110,7 +110,7 @@ def pending_start(
         raise Refused(
             f"no node has a readable record of emergency shutdown {last[0].header.id}",
             hint=pvefleet_step(
-                "use guest.start --was-running and ha.arm instead, then run", f"{PROGRAM} cluster.start --discard"
+                "use guest.start --was-running and ha.arm instead, then run", TaskCall("cluster.start --discard")
             ),
         )
     start = replace(start_from_shutdown(last, _key(fleet)), discard=discard)
@@ -146,7 +146,7 @@ def _require_whole_cluster(fleet: Fleet, task: str, single: str) -> None:
         node = fleet.targets[0].name
         raise UsageError(
             f"{task} applies to the whole cluster",
-            hint=pvefleet_step("", f"{PROGRAM} {single} {node}", condition="for a single node"),
+            hint=pvefleet_step("", TaskCall(single, node), condition="for a single node"),
         )
 
 
@@ -242,7 +242,7 @@ def _wait(
                     accept_step(
                         f"{SITE_NODE_UNREACHABLE}:{unreachable[0]}", condition=f"to continue without {unreachable[0]}"
                     ),
-                    pvefleet_step("Check why the nodes do not respond", f"{PROGRAM} cluster.nodes"),
+                    pvefleet_step("Check why the nodes do not respond", TaskCall("cluster.nodes")),
                 ),
             )
         environment.pause(_PAUSE)

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
@@ -29,7 +29,7 @@ def running_before(
         return (), ()
     inventory, vmids, unknown = guest_inventory(facts), set[int](), []
     if not inventory.known:
-        raise Refused("the guest list could not be read", hint=suggest(f"{PROGRAM} cluster.status"))
+        raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
     for node in facts.responding_nodes:
         if ProblemKind.TIMED_OUT in (node[BOOT_RECORDS].kind, node[TASK_HISTORY].kind):
             raise Refused(f"reading the black box or the task history timed out on {node.name}", hint="try again")

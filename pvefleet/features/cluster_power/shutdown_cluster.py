@@ -24,6 +24,7 @@ from pvefleet.core.findings.site import (
     SITE_TASKS_RUNNING,
 )
 from pvefleet.core.formatting import count, listed
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
@@ -175,7 +176,7 @@ class ShutdownCluster(Procedure[Premise]):
             yield from shutdown_marker.standby_remarks(self.standbys)
         elif outcome.applied:
             text = f"to start the cluster again, power on the nodes{first} and run"
-            yield pvefleet_step(text, self.traits.next_command)
+            yield pvefleet_step(text, TaskCall(self.traits.next_task))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         view = build_ha_model(facts)

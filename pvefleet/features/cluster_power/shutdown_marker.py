@@ -9,8 +9,8 @@ from functools import partial
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.site import SITE_AUTO_START_WITHOUT_AGENT
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.release import VERSION
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.steps import ActionStep, Revert
@@ -112,7 +112,7 @@ def advance_step(
 
     The step is skipped while one of the *owed* guests is not running, and it verifies *promises*.
     """
-    start = pvefleet_step("Start the remaining guests", f"{PROGRAM} cluster.start")
+    start = pvefleet_step("Start the remaining guests", TaskCall("cluster.start"))
     return ActionStep(
         id=f"record/{state}",
         title=title,

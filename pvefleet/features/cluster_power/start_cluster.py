@@ -18,7 +18,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECORDED
 from pvefleet.core.formatting import count, listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -204,7 +204,7 @@ class StartCluster(Procedure[Premise]):
                 f"{name} missed the shutdown and has no recent black box record, so only HA and onboot start its guests"
             )
             fix = (
-                pvefleet_step("Check for other guests", "pvefleet guest.start --was-running @node-{subject} --plan"),
+                pvefleet_step("Check for other guests", TaskCall("guest.start --was-running @node-{subject} --plan")),
             )
             yield SITE_SHUTDOWN_NOT_RECORDED.finding(name, message, fix=fix)
 
@@ -252,10 +252,10 @@ class StartCluster(Procedure[Premise]):
         marked = marked_shutdown(facts)
         # This is checked again under the lease, so only one of several agents gets past it.
         if self.requires_state and not (marked and (marked.run, marked.state) == (self.shutdown, self.requires_state)):
-            raise Refused("the automatic start is no longer requested", hint=suggest(f"{PROGRAM} cluster.start"))
+            raise Refused("the automatic start is no longer requested", hint=suggest(TaskCall("cluster.start")))
         inventory = guest_inventory(facts)
         if not inventory.known:
-            raise Refused("the guest list could not be read", hint=suggest(f"{PROGRAM} cluster.status"))
+            raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
         ha = ArmHa().premise(facts)
         places, managed = {guest.vmid: guest.node for guest in inventory.guests}, self._managed(facts)
         wanted, left_out = provider_order.with_provider_levels(facts, self._wanted(facts)), self._left_out(facts)
@@ -313,7 +313,7 @@ class StartCluster(Procedure[Premise]):
             yield from keep_in_place.advice(outcome.premise.kept)
         if outcome.done and (vmids := [vmid for vmid, _ in outcome.premise.still_owed]):
             yield remark(f"not started: {gates.format_vmids(vmids)}")
-            yield suggest(f"{PROGRAM} cluster.status")
+            yield suggest(TaskCall("cluster.status"))
 
     def _kept_off(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
         responding, held = {node.name for node in facts.responding_nodes}, self._held_off(facts)

@@ -17,7 +17,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.changes import LINK_CHANGE_WATCHDOG_ARMED
 from pvefleet.core.findings.totem import NODE_WOULD_LOSE_ALL_LINKS
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -160,7 +160,7 @@ class AddLink(_LinkChange):
         # A link can be removed only while all other links are connected.
         dead, *others = link_edit.link_numbers(read(outcome.premise.edits[0].revert))
         if not others:
-            command = f"{PROGRAM} cluster.remove-link --link {dead}"
+            command = TaskCall("cluster.remove-link --link", dead)
             yield pvefleet_step("remove that link", command, condition=f"if link {dead} will not be repaired")
 
     def _link_findings(self, conf: CorosyncConf, world: LinkFacts) -> Iterator[Finding]:

@@ -23,8 +23,8 @@ from pvefleet.core.findings.totem import (
     NOT_A_LINK_ADDRESS,
     QDEVICE_NEEDS_LINK_0,
 )
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.report import LinkRow, LinkState
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.corosync.change_checks import version_findings
 from pvefleet.features.corosync.conf_edit import syntax_findings
@@ -245,6 +245,6 @@ def parse_addresses(texts: Iterable[str]) -> dict[str, str]:
 def parse_link(text: str) -> int:
     """Parse the link number given with ``--link``."""
     if not text.isdecimal():
-        hint = pvefleet_step("list the links", f"{PROGRAM} cluster.links")
+        hint = pvefleet_step("list the links", TaskCall("cluster.links"))
         raise UsageError(f"invalid --link {text!r}: expected a number from 0 to 7", hint=hint)
     return int(text)

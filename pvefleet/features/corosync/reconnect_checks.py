@@ -8,6 +8,7 @@ from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, r
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.changes import LINK_CHANGE_WATCHDOG_ARMED, RECONNECTION_DISCARDS_CHANGES
 from pvefleet.core.formatting import listed
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.contents import DATABASE
 from pvefleet.facts.guests.listing import GUESTS
@@ -24,7 +25,7 @@ READS = frozenset({DATABASE, GUESTS, HA})
 _AWAIT_RESET = (
     remark("HA cannot be disarmed without quorum, and an armed watchdog resets {subject} within 60 seconds"),
     manual_step("Repeat the command after the reset, or accept the risk for {subject}"),
-    pvefleet_step("Show the watchdogs", "pvefleet ha.status"),
+    pvefleet_step("Show the watchdogs", TaskCall("ha.status")),
 )
 
 

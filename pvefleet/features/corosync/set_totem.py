@@ -14,7 +14,7 @@ from parsers.corosync_conf import read
 from pvefleet.core.advice import NextStep, native_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
@@ -37,7 +37,7 @@ from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.model.quorum.timers import are_link_timers_current
 from pvefleet.model.quorum.totem import Applies
 
-_RESTART = suggest(f"{PROGRAM} cluster.restart-corosync")
+_RESTART = suggest(TaskCall("cluster.restart-corosync"))
 _TOKEN_KEYS = frozenset({"token", "token_coefficient"})
 """The settings from which corosync computes link timers that are not set explicitly."""
 

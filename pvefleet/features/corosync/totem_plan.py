@@ -27,6 +27,7 @@ from pvefleet.core.findings.totem import (
     TOTEM_UNCHANGED,
     TOTEM_WITHOUT_EFFECT,
 )
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.corosync.conf_edit import (
     build_edit,
     edit_findings,
@@ -255,7 +256,7 @@ def _effect_findings(
         evidence = [f"link {old.link}: ping timeout {old.ping_timeout} ms" for old in slow]
         fix = (
             manual_step("Accept this finding for {subject}; the second reload updates the knet ping timers"),
-            pvefleet_step("Show the running values", "pvefleet cluster.corosync"),
+            pvefleet_step("Show the running values", TaskCall("cluster.corosync")),
         )
         yield LINK_FAILURE_DETECTED_LATE.finding(subject, message, evidence, fix=fix)
     if late:

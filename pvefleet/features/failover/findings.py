@@ -31,6 +31,7 @@ from pvefleet.core.findings.failover import (
 )
 from pvefleet.core.findings.guests import RUNS_WITHOUT_CONF
 from pvefleet.core.formatting import count
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decide import FailoverOptions, cluster_time, decide_failover
@@ -47,10 +48,10 @@ from pvefleet.model.quorum.departure import left_membership_at
 _SAME_TIME_SECONDS = 60
 """Replicas whose times differ by at most this many seconds count as being from the same point in time."""
 _DRAIN_FIX = (
-    pvefleet_step("migrate its guests instead", "pvefleet node.drain {subject} --plan", condition="If the node works"),
+    pvefleet_step("migrate its guests instead", TaskCall("node.drain {subject} --plan"), condition="If the node works"),
     pvefleet_step(
         "power it off first, on site or, if hosts.toml lists its BMC, with",
-        "pvefleet node.power {subject} off",
+        TaskCall("node.power {subject} off"),
         condition="If the node is faulty",
     ),
 )
@@ -99,14 +100,14 @@ def failover_findings(facts: ClusterFacts, options: FailoverOptions) -> Iterator
             message = f"the cluster is split into the partitions {_sides(members)}, and none is quorate"
             fix = (
                 manual_step("Reconnect the partitions first"),
-                pvefleet_step("Check the corosync links", "pvefleet cluster.links"),
+                pvefleet_step("Check the corosync links", TaskCall("cluster.links")),
             )
             yield NODES_DISAGREE.finding(subject, message, fix=fix)
         elif status is None:
             message = "the quorum state could not be read on any remaining node"
             fix = (
                 manual_step("Restore access to a node on which corosync is running"),
-                pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
+                pvefleet_step("Check the nodes", TaskCall("cluster.nodes")),
             )
             yield NO_QUORUM.finding(subject, message, fix=fix)
         else:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import selector_for, span
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -30,7 +30,7 @@ def restore_advice(facts: ClusterFacts, options: FailoverOptions, vmids: Sequenc
     gap = next((gap for gap in points.gaps if gap.node != lost), None)
     if missing and gap:
         text = f"no replica of {format_vmids(missing)}, and the backups are unknown: {gap.reason}. List them again"
-        yield pvefleet_step(text, f"{PROGRAM} guest.backups {selector_for(missing)}")
+        yield pvefleet_step(text, TaskCall("guest.backups", selector_for(missing)))
     elif missing:
         yield remark(f"no replica and no backup of {format_vmids(missing)} on the remaining nodes and their storages")
         yield manual_step(f"repair {lost}, or move its disks to another server: they have the only copy")
@@ -44,14 +44,14 @@ def restore_advice(facts: ClusterFacts, options: FailoverOptions, vmids: Sequenc
     yield suggest(first)
 
 
-def _restore_commands(facts: ClusterFacts, options: FailoverOptions, vmids: Sequence[int]) -> list[str]:
+def _restore_commands(facts: ClusterFacts, options: FailoverOptions, vmids: Sequence[int]) -> list[TaskCall]:
     """Return the restores that start the same guests as the failover would have. The most urgent is the last."""
     if options.start is StartPolicy.WAS_RUNNING:
         states = known_states(facts, options.lost)
-        groups = {
-            " --start onboot": [vmid for vmid in vmids if vmid not in states],
-            "": [vmid for vmid in vmids if vmid in states],
+        groups: dict[tuple[str, ...], list[int]] = {
+            ("--start", "onboot"): [vmid for vmid in vmids if vmid not in states],
+            (): [vmid for vmid in vmids if vmid in states],
         }
     else:
-        groups = {"" if options.start is DEFAULT_START else f" --start {options.start}": list(vmids)}
-    return [f"{PROGRAM} guest.restore {selector_for(group)}{option}" for option, group in groups.items() if group]
+        groups = {() if options.start is DEFAULT_START else ("--start", options.start): list(vmids)}
+    return [TaskCall("guest.restore", selector_for(group), *option) for option, group in groups.items() if group]

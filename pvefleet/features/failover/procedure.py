@@ -18,7 +18,7 @@ from pvefleet.core.evidence import off_statement
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import MEMBER_UNREACHABLE
 from pvefleet.core.formatting import count
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, SafetyCritical, Traits
@@ -257,7 +257,7 @@ class Failover(Procedure[Premise]):
         yield from release_guests.re_add_notes(dict(premise.released), premise.given_up)
         for vmid in (guest.vmid for guest in premise.going if guest.needs_rollback):
             text = f"repeat the interrupted rollback of guest {vmid} before you start it; the command is shown by"
-            yield pvefleet_step(text, f"{PROGRAM} guest.list {vmid}")
+            yield pvefleet_step(text, TaskCall("guest.list", vmid))
         to_restore = premise.without_replica if outcome.observe else ()
         if staying := [vmid for vmid in premise.staying if vmid not in to_restore]:
             yield remark(f"left on {lost} and down, unless recovered by HA: {gates.format_vmids(staying)}")
@@ -266,7 +266,7 @@ class Failover(Procedure[Premise]):
                 f"expected votes were lowered manually, so the copy of /etc/pve on {lost} could overwrite the "
                 f"cluster's; keep {lost} powered off or disconnected until this check reports that nothing would "
                 "be lost",
-                f"{PROGRAM} cluster.compare",
+                TaskCall("cluster.compare"),
             )
         if jobs := ", ".join(premise.stopped):
             yield remark(f"these replication jobs stay disabled to protect unreplicated data on their targets: {jobs}")

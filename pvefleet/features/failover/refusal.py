@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from shlex import quote
-
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.write_checks import fix_for_rejected_writes
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decide import FailoverOptions
@@ -25,6 +23,6 @@ def refusal_advice(facts: ClusterFacts, options: FailoverOptions, decision: Deci
     if recovering := [vmid for vmid in staying if vmid in recovered_by_ha]:
         # After that recovery, the node's unreplicated data may need protection.
         text = f"keep {options.lost} powered off while HA recovers {format_vmids(recovering)}"
-        return *advice, pvefleet_step(text, f"{PROGRAM} cluster.status --watch 10")
+        return *advice, pvefleet_step(text, TaskCall("cluster.status --watch 10"))
     repair = advice or (manual_step(f"repair {options.lost}, or correct what keeps {format_vmids(staying)} there"),)
-    return *repair, pvefleet_step("find out why the node has failed", f"{PROGRAM} node.why {quote(options.lost)}")
+    return *repair, pvefleet_step("find out why the node has failed", TaskCall("node.why", options.lost))

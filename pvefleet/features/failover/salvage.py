@@ -13,7 +13,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
-from shlex import quote
 from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
@@ -23,6 +22,7 @@ from pvefleet.core.findings.rescue import salvage_command
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.storage.types import is_local_zfs
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.lanes import Lane
@@ -185,7 +185,7 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
         missing = "storage.cfg" if not view.storages.is_read else "the guest list"
         raise Refused(
             f"cannot check {node} for unreplicated data: {missing} could not be read",
-            hint=suggest(f"{PROGRAM} cluster.check"),
+            hint=suggest(TaskCall("cluster.check")),
         )
     chosen = frozenset(select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids)
     readable = {other.name for other in facts.responding_nodes if pool_of(facts, other.name)}
@@ -201,8 +201,8 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
             )
 
 
-def _command(node: str, selector: str) -> str:
-    return salvage_command(node) + _guests_option(selector)
+def _command(node: str, selector: str) -> TaskCall:
+    return salvage_command(node).plus(*_guests_option(selector))
 
 
 def _disabled_jobs_to(facts: ClusterFacts, node: str, vmids: Collection[int]) -> list[str]:
@@ -210,8 +210,8 @@ def _disabled_jobs_to(facts: ClusterFacts, node: str, vmids: Collection[int]) ->
     return [job.id for job in jobs if job and job.disabled]
 
 
-def _guests_option(selector: str) -> str:
-    return "" if selector == ALL_GUESTS else f" --guests {quote(selector)}"
+def _guests_option(selector: str) -> tuple[str, ...]:
+    return () if selector == ALL_GUESTS else ("--guests", selector)
 
 
 def _retry_hint(node: str, selector: str, chosen: Collection[int], vmid: int) -> NextStep:
@@ -390,12 +390,12 @@ class Salvage(Procedure[Premise]):
 
     def _after_salvage(self, facts: ClusterFacts | None, salvaged: Collection[int] = ()) -> NextStep:
         """Suggest the next command of the rescue, or else a job that can replicate a *salvaged* guest again."""
-        command = rescue.next_command(rescue.moved_guests(facts, self.node)) if facts else ""
-        if command not in ("", _command(self.node, self.guests)):
+        command = rescue.next_command(rescue.moved_guests(facts, self.node)) if facts else None
+        if command and command != _command(self.node, self.guests):
             return suggest(command)
         if facts and not command and (jobs := _disabled_jobs_to(facts, self.node, salvaged)):
-            return suggest(f"{PROGRAM} replication.enable {jobs[0]}")
-        return suggest(f"{PROGRAM} replication.status{_guests_option(self.guests)}")
+            return suggest(TaskCall("replication.enable", jobs[0]))
+        return suggest(TaskCall("replication.status", *_guests_option(self.guests)))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Name the guests that are skipped, and the volumes that may only have been read."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
 
 from pvefleet.core.formatting import selector_for, span
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.backup.other_site import site_held_for
@@ -100,7 +100,7 @@ def start_notes(
     for reason, stopped in by_reason.items():
         yield from impact_line(f"moved but not started ({reason})", stopped)
     if later := [guest.vmid for stopped in by_reason.values() for guest in stopped if not guest.needs_rollback]:
-        command = f"{PROGRAM} guest.start {selector_for(sorted(later))}"
+        command = TaskCall("guest.start", selector_for(sorted(later)))
         yield f"to start {'it' if len(later) == 1 else 'them'} afterwards: {command}"
 
 

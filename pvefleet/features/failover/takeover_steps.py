@@ -13,7 +13,7 @@ from functools import partial
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_runtime.scripts import shell_script
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import attempts, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert
@@ -114,7 +114,9 @@ def enable_jobs_step(id: str, jobs: Sequence[str], *, through: str, gate: tuple[
     The jobs stay disabled if one of them would overwrite data: their guests may have moved since the plan.
     """
     others = f", and then {listed(jobs[1:])}" if jobs[1:] else ""
-    review = pvefleet_step(f"Review and enable job {jobs[0]}{others}", f"{PROGRAM} replication.enable {jobs[0]} --plan")
+    review = pvefleet_step(
+        f"Review and enable job {jobs[0]}{others}", TaskCall("replication.enable", jobs[0], "--plan")
+    )
     return ActionStep(
         id=id,
         title=f"enable {_name_jobs(jobs)}",

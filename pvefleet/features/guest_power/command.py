@@ -11,7 +11,7 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.features.guest_power.discard import DiscardOwed
 from pvefleet.features.guest_power.procedures import ChangePower, ShutDownGuests, StartGuests, StopGuests
@@ -50,7 +50,7 @@ def discard_owed(fleet: Fleet, guests: str, *, has_start_options: bool) -> Disca
     if has_start_options:
         raise UsageError("--discard cannot be combined with --was-running or --off")
     if not guests:
-        raise UsageError("specify the guests for --discard", hint=suggest(f"{PROGRAM} cluster.status"))
+        raise UsageError("specify the guests for --discard", hint=suggest(TaskCall("cluster.status")))
     parse(guests)
     return DiscardOwed(guests, on=fleet.selected_node_names)
 
@@ -60,27 +60,25 @@ def start_guests(fleet: Fleet, guests: str, *, was_running: bool, off: Sequence[
     statements = parse_off_statements(fleet, off, fleet.other_cluster_names)
     if not was_running:
         if not guests:
-            raise UsageError(
-                "specify the guests to start, or --was-running", hint=suggest(f"{PROGRAM} guest.start 100")
-            )
+            raise UsageError("specify the guests to start, or --was-running", hint=suggest(TaskCall("guest.start 100")))
         return replace(change_power(fleet, StartGuests, guests), off=statements)
     parse(guests or ALL_GUESTS)
     facts, on = fleet.facts(*SECTIONS, LAST_SHUTDOWN), fleet.selected_node_names
     if not facts.responding_nodes and (error := facts.nodes[0].error):
         raise error
     if not guest_inventory(facts).known:
-        raise Refused("no node returned the guest list", hint=suggest(f"{PROGRAM} cluster.status"))
+        raise Refused("no node returned the guest list", hint=suggest(TaskCall("cluster.status")))
     if not guests and not on and (shutdown := next(pending_start_findings(facts), None)):
         # Its guests count as stopped deliberately, and only cluster.start also restores HA and onboot.
         raise Refused(
-            shutdown.message, hint=pvefleet_step("start the guests that ran before it", f"{PROGRAM} cluster.start")
+            shutdown.message, hint=pvefleet_step("start the guests that ran before it", TaskCall("cluster.start"))
         )
     choice = choose_guests(facts, guests, on)
     vmids = ",".join(map(str, choice.vmids))
     if choice.unknown:
         reasons = "; ".join(f"on {node}: {reason}" for node, reason in choice.unknown.items())
-        hint = pvefleet_step("list the guests, and start them by VMID", f"{PROGRAM} guest.list")
+        hint = pvefleet_step("list the guests, and start them by VMID", TaskCall("guest.list"))
         if vmids:
-            hint = pvefleet_step("start the guests of the other nodes", f"{PROGRAM} guest.start {vmids}")
+            hint = pvefleet_step("start the guests of the other nodes", TaskCall("guest.start", vmids))
         raise Refused(f"cannot tell which guests were running {reasons}", hint=hint)
     return StartGuests(vmids, on=on, notes=tuple(choice.notes()), off=statements)

@@ -9,7 +9,7 @@ from typing import ClassVar
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import Step
@@ -66,14 +66,14 @@ class DiscardOwed(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         starts, held = owed.recorded_starts(facts).or_none, owed.held_guests(facts).or_none
-        status = suggest(f"{PROGRAM} cluster.status")
+        status = suggest(TaskCall("cluster.status"))
         if starts is None or held is None or not guest_inventory(facts).known:
             raise Refused("no node returned the guests with their holds and pending starts", hint=status)
         ended, guests = owed.ended_holds(facts), guests_by_vmid(facts)
         vmids = self._select(facts, {*starts, *held, *ended})
         if not any(vmid in starts or vmid in held or vmid in ended for vmid in vmids):
             if shutdown := next(pending_start_findings(facts), None):
-                discard = pvefleet_step("", f"{PROGRAM} cluster.start --discard", condition="to start no guest at all")
+                discard = pvefleet_step("", TaskCall("cluster.start --discard"), condition="to start no guest at all")
                 raise Refused(shutdown.message, hint=(discard, status))
             raise NothingToDo("no selected guest is held or waiting for a start")
         names = [node.name for node in facts.responding_nodes]

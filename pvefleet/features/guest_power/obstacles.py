@@ -21,6 +21,7 @@ from pvefleet.core.findings.guests import IMPORT_PENDING
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.rescue import failover_command
 from pvefleet.core.formatting import listed, selector_for
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import FROZEN, IO_ERROR, RUNNING, UNRESPONSIVE
 from pvefleet.features.guest_power import checks
@@ -190,10 +191,10 @@ class _Judge:
         if guest.state not in (GuestState.RUNNING, GuestState.STOPPED) or no_instance:
             return Obstacle(GUEST_STATE_UNKNOWN, node, f"the running guests on {node} could not be read")
         if guest.conf is None:
-            fix: Fix = (pvefleet_step("Show why", "pvefleet guest.list {guests}"),)
+            fix: Fix = (pvefleet_step("Show why", TaskCall("guest.list {guests}")),)
             return Obstacle(GUEST_STATE_UNKNOWN, node, "the guest configuration could not be read", fix)
         if checks.managed_state(self._facts, planned) is None:
-            fix = (pvefleet_step("Show why", "pvefleet ha.status"),)
+            fix = (pvefleet_step("Show why", TaskCall("ha.status")),)
             return Obstacle(GUEST_STATE_UNKNOWN, self._cluster, "the HA configuration could not be read", fix)
         if self._action is Action.START and guest.state is GuestState.STOPPED and not held_guests(self._facts).is_read:
             return Obstacle(GUEST_STATE_UNKNOWN, node, UNREAD_HOLDS)
@@ -207,7 +208,7 @@ class _Judge:
         if planned.ha_state:
             return (
                 remark("HA recovers its resources after it has fenced the node"),
-                pvefleet_step("Follow it", "pvefleet ha.status"),
+                pvefleet_step("Follow it", TaskCall("ha.status")),
             )
         return (
             pvefleet_step(
@@ -279,13 +280,13 @@ class _Judge:
     def _halted(self, planned: PowerGuest) -> Obstacle | None:
         state = checks.qemu_state(self._facts, planned)
         if state in (FROZEN, UNRESPONSIVE):
-            fix: Fix = (pvefleet_step("Show the cause and its fix", "pvefleet guest.list {guests}"),)
+            fix: Fix = (pvefleet_step("Show the cause and its fix", TaskCall("guest.list {guests}")),)
             return Obstacle(GUEST_IS_PAUSED, str(planned.vmid), f"the VM is {state}", fix)
         if state not in _HALTED_STATES:
             return None
         fix = (
             remark("The VM cannot continue"),
-            pvefleet_step("Stop it before you start it again", "pvefleet guest.stop {guests}"),
+            pvefleet_step("Stop it before you start it again", TaskCall("guest.stop {guests}")),
         )
         return Obstacle(GUEST_IS_PAUSED, str(planned.vmid), f"QEMU's state is {state}", fix)
 
@@ -298,7 +299,7 @@ class _Judge:
         fix = (
             (
                 manual_step("Fix the storage"),
-                pvefleet_step("Then resume the VM", "pvefleet guest.resume {guests}"),
+                pvefleet_step("Then resume the VM", TaskCall("guest.resume {guests}")),
             )
             if state == IO_ERROR
             else ()
@@ -319,7 +320,7 @@ class _Judge:
             subject, cause = node, f"{node} is not in the quorate partition"
             fix = (
                 manual_step("Reconnect {subject} to the other nodes"),
-                pvefleet_step("Check its links", "pvefleet cluster.links"),
+                pvefleet_step("Check its links", TaskCall("cluster.links")),
             )
         if action.powers_off:
             cause += (
@@ -336,7 +337,7 @@ class _Judge:
             return None
         fix = (
             manual_step("Repair pmxcfs first"),
-            pvefleet_step("Show the cause and its fix", "pvefleet cluster.status"),
+            pvefleet_step("Show the cause and its fix", TaskCall("cluster.status")),
         )
         return Obstacle(GUEST_STATE_UNKNOWN, self._cluster, why, fix)
 
@@ -366,7 +367,7 @@ class _Judge:
             return (
                 remark("A task may be using the guest"),
                 manual_step("Wait until the lock is gone"),
-                pvefleet_step("Show the lock", "pvefleet guest.list {guest}"),
+                pvefleet_step("Show the lock", TaskCall("guest.list {guest}")),
             )
         if not checks.can_start_guests(self._facts, node=guest.node).met:
             native = f"{PROGRAMS[guest.type]} {action} {guest.vmid} --skiplock 1"
@@ -387,19 +388,19 @@ class _Judge:
             return None
         if self._ha.manager and (disarm := self._ha.manager.disarm):
             reason = f"HA is {disarm.state} and would not carry out the request"
-            return Obstacle(HA_REJECTS_REQUEST, self._cluster, reason, (pvefleet_step("Arm HA", "pvefleet ha.arm"),))
+            return Obstacle(HA_REJECTS_REQUEST, self._cluster, reason, (pvefleet_step("Arm HA", TaskCall("ha.arm")),))
         if self._is_in_ha_error(planned):
             disable = (
                 pvefleet_step(
                     "Disable the HA resource, which also shuts the guest down",
-                    "pvefleet ha.set {guest} --state disabled",
+                    TaskCall("ha.set {guest} --state disabled"),
                 ),
             )
             reason = f"HA resource {planned.sid} is in error state"
             return Obstacle(HA_REJECTS_REQUEST, str(planned.vmid), reason, disable if action.powers_off else ())
         if action is Action.REBOOT and planned.ha_state != STARTED:
             reason = f"HA is shutting it down (requested state: {planned.ha_state})"
-            fix = (pvefleet_step("Start the guest", "pvefleet guest.start {guest}"),)
+            fix = (pvefleet_step("Start the guest", TaskCall("guest.start {guest}")),)
             return Obstacle(HA_REJECTS_REQUEST, str(planned.vmid), reason, fix)
         return None if action is Action.REBOOT else self._stopped_ha_services(planned)
 
@@ -407,12 +408,12 @@ class _Judge:
         no_crm, no_lrm = why_no_crm_can_take_over(self._ha), why_lrm_cannot_act(self._ha, planned.node)
         if not (no_crm or no_lrm):
             return None
-        fix: Fix = (pvefleet_step("show why its services are down", "pvefleet ha.status", condition="To repair HA"),)
+        fix: Fix = (pvefleet_step("show why its services are down", TaskCall("ha.status"), condition="To repair HA"),)
         # ha.disable waits for the CRM to release the resource. Until then, the LRM enforces the old state.
         if self._ha.has_active_master or planned.sid not in self._ha.services:
             fix = (
                 pvefleet_step(
-                    "set the HA state to ignored first", "pvefleet ha.disable {guests}", condition="To bypass HA"
+                    "set the HA state to ignored first", TaskCall("ha.disable {guests}"), condition="To bypass HA"
                 ),
                 *fix,
             )

@@ -9,7 +9,7 @@ from functools import partial
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -77,7 +77,7 @@ def with_holds(facts: ClusterFacts, premise: Premise, stopped: Sequence[PowerGue
     held = held_guests(facts).or_none
     nodes = [node.name for node in facts.responding_nodes if checks.can_start_guests(facts, node=node.name).met]
     if held is None or not nodes:
-        hint = suggest(f"{PROGRAM} -H @{facts.cluster} cluster.status")
+        hint = suggest(TaskCall("-H", f"@{facts.cluster}", "cluster.status"))
         raise Refused("cannot hold guests: no node is quorate and can read and write /etc/pve", hint=hint)
     active = {vmid for vmid, guest in other_site.SiteGuests(facts).by_vmid.items() if guest.is_active}
     complete = {vmid for vmid, guest in held.items() if guest.site == site and guest.complete and guest.data_time}

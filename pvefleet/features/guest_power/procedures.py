@@ -16,8 +16,8 @@ from pvefleet.core.findings.guest_power import GUESTS_NOT_APPLICABLE
 from pvefleet.core.findings.guests import IMPORT_PENDING
 from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD
 from pvefleet.core.formatting import listed, named, selector_for
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
@@ -166,17 +166,17 @@ class ChangePower(Procedure[Premise]):
                 hint=next_steps(finding.advice, finding.code),
             )
         if not guest_inventory(facts).known:
-            return Refused("no node returned the guest list", hint=suggest(f"{PROGRAM} cluster.status"))
+            return Refused("no node returned the guest list", hint=suggest(TaskCall("cluster.status")))
         if assessment.unchanged:
             state = "stopped" if self.action.powers_off else "running"
             return NothingToDo("; ".join((f"{_are(assessment.unchanged)} already {state}", *self.notes)))
         if assessment.stopped:
             vmids = ",".join(str(guest.vmid) for guest in assessment.stopped)
             message = f"there is nothing to {verb}: {_are(assessment.stopped)} stopped"
-            return Refused(message, hint=suggest(f"{PROGRAM} guest.start {vmids}"))
+            return Refused(message, hint=suggest(TaskCall("guest.start", vmids)))
         if selection.templates and self.action.powers_off:
             return NothingToDo("templates never run")
-        return Refused(f"cannot {verb} any of the selected guests", hint=suggest(f"{PROGRAM} guest.list"))
+        return Refused(f"cannot {verb} any of the selected guests", hint=suggest(TaskCall("guest.list")))
 
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
         return tuple(guest.vmid for guest in premise.guests)
@@ -331,7 +331,7 @@ class ShutDownGuests(_PowerOff):
         for guest in outcome.premise.guests:
             if f"{self.action}/{guest.vmid}" in outcome.stuck:
                 condition = "To cut the power of a guest that does not shut down"
-                yield pvefleet_step("", f"{PROGRAM} guest.stop {guest.vmid}", condition=condition)
+                yield pvefleet_step("", TaskCall("guest.stop", guest.vmid), condition=condition)
         yield from ChangePower.advice(self, outcome)
 
 

@@ -10,7 +10,7 @@ from parsers.guest_conf import GuestConf
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
@@ -124,7 +124,7 @@ def unread_guest_list(facts: ClusterFacts, error: type[Refused] = Refused) -> Re
     message = f"the guest list could not be read: {next(causes, 'no cluster member has returned it')}"
     if facts.is_config_only:
         return error(message, hint="the guests are in /etc/pve/nodes; copy /etc/pve with cp -r")
-    return error(message, hint=pvefleet_step("find the cause", f"{PROGRAM} cluster.status"))
+    return error(message, hint=pvefleet_step("find the cause", TaskCall("cluster.status")))
 
 
 def _only_outside(error: SelectorError, guest: Guest) -> SelectorError:

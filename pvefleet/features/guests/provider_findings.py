@@ -9,6 +9,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import REBOOT_LOSES_QUORUM, STORAGE_GOES_DOWN
 from pvefleet.core.findings.drill import STORAGE_LOST_WITH_NODE
 from pvefleet.core.findings.totem import QUORUM_WOULD_BE_LOST
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.providers import Outage, keeps_quorum, outage_of
 from pvefleet.features.guests.steps.downtime import impact_line
@@ -21,7 +22,7 @@ from pvefleet.model.ha.state import build_ha_model
 
 _MOVE_QNETD = (
     manual_step("Run the QNetd server on a host outside the cluster, and set up the QDevice again with that host"),
-    pvefleet_step("Show the current QDevice", "pvefleet cluster.qdevice-status"),
+    pvefleet_step("Show the current QDevice", TaskCall("cluster.qdevice-status")),
 )
 
 

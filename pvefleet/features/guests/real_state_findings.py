@@ -20,6 +20,7 @@ from pvefleet.core.findings.guests import (
     VM_PAUSED_BY_IO_ERROR,
 )
 from pvefleet.core.formatting import listed, selector_for
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -47,15 +48,15 @@ _CHANGING_TASKS = frozenset({"qmstart", "qmigrate", "qmsnapshot", "qmdelsnapshot
 _HA_STARTED = (None, "started", "enabled")
 _IO_STATUS = {"nospace": "no space left", "failed": "I/O failed"}
 _PROCESS_STATES = {"T": "is stopped by a signal", "t": "is stopped by a debugger", "D": "is blocked in I/O"}
-_RESTART = (*VM_CRASHED.fix, pvefleet_step("Then start the VM", "pvefleet guest.start {subject}"))
-_START_MISSED: Fix = (pvefleet_step("Start the guests", "pvefleet guest.start {subject}"),)
+_RESTART = (*VM_CRASHED.fix, pvefleet_step("Then start the VM", TaskCall("guest.start {subject}")))
+_START_MISSED: Fix = (pvefleet_step("Start the guests", TaskCall("guest.start {subject}")),)
 _CORRECT_AND_START = (
     manual_step("Correct the setting or device that the error names"),
-    pvefleet_step("Then start the guest", "pvefleet guest.start {subject}"),
+    pvefleet_step("Then start the guest", TaskCall("guest.start {subject}")),
 )
 _START_AFTER_JOIN = (
     remark("Guests whose disks were lost in a reinstallation need guest.restore"),
-    pvefleet_step("Start the guests that have their disks", "pvefleet guest.start {subject}"),
+    pvefleet_step("Start the guests that have their disks", TaskCall("guest.start {subject}")),
 )
 
 
@@ -93,7 +94,7 @@ def _failed_start_finding(facts: ClusterFacts, node: str, start: FailedStart) ->
     if cause:
         evidence.insert(0, cause.as_cause_of(error))
         fix = tuple(
-            dict.fromkeys((*cause.fix, pvefleet_step("Then start the guest", f"pvefleet guest.start {start.vmid}")))
+            dict.fromkeys((*cause.fix, pvefleet_step("Then start the guest", TaskCall("guest.start", start.vmid))))
         )
     failed_at = _failed_start_times(facts, node, start.vmid)
     # Only its debug log shows why a container does not start.

@@ -14,10 +14,10 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
 
 from parsers.replication_cfg import ReplicationJob
-from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
+from pvefleet.core.advice import Fix, pvefleet_step, remark, run_next
 from pvefleet.core.findings.rescue import failback_command, failover_command, salvage_command
 from pvefleet.core.formatting import selector_for
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
@@ -238,8 +238,8 @@ def _unsalvaged(facts: ClusterFacts) -> frozenset[tuple[int, str]]:
     return frozenset(unsynced_replicas(facts))
 
 
-def next_command(guests: Collection[RescuedGuest]) -> str:
-    """Return the most urgent command for *guests*, or an empty string if there are none.
+def next_command(guests: Collection[RescuedGuest]) -> TaskCall | None:
+    """Return the most urgent command for *guests*, or None if there are none.
 
     The jobs that the node's return would run come first, then the starts. All data is saved before the first failback.
     """
@@ -255,12 +255,12 @@ def next_command(guests: Collection[RescuedGuest]) -> str:
         if home := next((guest.home for guest in guests if guest.stage in stages), ""):
             return command(home)
     # Only the status knows whether the node may be powered on.
-    return f"{PROGRAM} cluster.status" if guests else ""
+    return TaskCall("cluster.status") if guests else None
 
 
-def start_command(vmids: Collection[int]) -> str:
+def start_command(vmids: Collection[int]) -> TaskCall:
     """Return the command that starts the guests that were moved."""
-    return f"{PROGRAM} guest.start {selector_for(list(vmids))}"
+    return TaskCall("guest.start", selector_for(list(vmids)))
 
 
 def moved_guests(facts: ClusterFacts, home: str = "") -> list[RescuedGuest]:
@@ -277,7 +277,7 @@ def rescue_advice(facts: ClusterFacts, home: str = "") -> Fix:
     if any(guest.is_endangered for guest in guests):
         # Nothing may suggest that the node can be brought back yet.
         caution = remark("keep the failed node powered off until replication to it is disabled")
-        return caution, suggest(next_command(guests))
+        return caution, *run_next(next_command(guests))
     later = []
     for node in sorted({guest.home for guest in guests if not _is_member(facts, guest.home)}):
         vmids = [guest.vmid for guest in guests if guest.home == node]
@@ -287,7 +287,7 @@ def rescue_advice(facts: ClusterFacts, home: str = "") -> Fix:
             later.append(pvefleet_step("then fail back the guests", failback_command(node)))
         else:
             later.append(pvefleet_step("fail back the guests", failback_command(node), condition=condition))
-    return *later, suggest(next_command(guests))
+    return *later, *run_next(next_command(guests))
 
 
 def advice_after_run(outcome: Outcome[Any], home: str = "") -> Fix:

@@ -19,8 +19,8 @@ from pvefleet.core.findings.snapshots import (
     LOCK_USE_UNKNOWN,
     ROLLBACK_INTERRUPTED,
 )
-from pvefleet.core.program import PROGRAM
-from pvefleet.core.statements import off_option
+from pvefleet.core.statements import off_placeholder
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
@@ -61,24 +61,25 @@ _FIX_BY_HAND = (
     manual_step("Add {node} to hosts.toml, and repeat the command"),
     pvefleet_step(
         "remove the lock without checks",
-        "pvefleet cluster.exec {owner} -- {program} unlock {subject}",
+        TaskCall("cluster.exec {owner} -- {program} unlock {subject}"),
         condition="Only if {node} is powered off",
     ),
 )
 _STATE_OFF = (
     manual_step("Verify on site that {node} is powered off"),
-    pvefleet_step("Then remove the lock", "pvefleet guest.unlock {subject} " + off_option("{node}")),
+    pvefleet_step("Then remove the lock", TaskCall("guest.unlock {subject}").stating_off([off_placeholder("{node}")])),
 )
 _STATE_OFF_WITHOUT_BMC = (
     remark(f"The BMC of {{node}} does not respond either, but {UNREACHABLE_BMC_CAUTION}"),
     _STATE_OFF[0],
     pvefleet_step(
-        "Then remove the lock", "pvefleet guest.unlock {subject} " + off_option("{node}", bmc_unreachable=True)
+        "Then remove the lock",
+        TaskCall("guest.unlock {subject}").stating_off([off_placeholder("{node}", bmc_unreachable=True)]),
     ),
 )
 _CHECK_IF_DOWN = (
     manual_step("Restore access to {node}"),
-    pvefleet_step("", "pvefleet guest.unlock {subject}", condition="If {node} stays down"),
+    pvefleet_step("", TaskCall("guest.unlock {subject}"), condition="If {node} stays down"),
 )
 _EVIDENCE_READS = frozenset({HA, EVIDENCE})
 _TIMEOUT = 15.0
@@ -164,10 +165,10 @@ class RemoveLock(Procedure[Premise]):
             return
         premise, vmid, label = outcome.premise, outcome.premise.place.vmid, outcome.premise.place.label
         for name in premise.half:
-            yield pvefleet_step("Delete the incomplete snapshot", f"{PROGRAM} snapshot.delete {vmid} {name}")
+            yield pvefleet_step("Delete the incomplete snapshot", TaskCall("snapshot.delete", vmid, name))
         if premise.newest:
             text = f"Repeat the rollback before you start {label}. For its newest snapshot"
-            yield pvefleet_step(text, f"{PROGRAM} snapshot.rollback {vmid} {premise.newest}")
+            yield pvefleet_step(text, TaskCall("snapshot.rollback", vmid, premise.newest))
         if premise.lock == "migrate":
             yield native_step(
                 "the migration may have left copies of them on its target node. List the copies there",
@@ -246,7 +247,7 @@ def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int, any_lock: bool
         fix: Fix = (
             ()
             if lock == HIBERNATED
-            else (pvefleet_step("", "pvefleet guest.unlock {subject}", condition="To remove a lock of any kind"),)
+            else (pvefleet_step("", TaskCall("guest.unlock {subject}"), condition="To remove a lock of any kind"),)
         )
         yield LOCK_IS_NOT_STALE.finding(str(vmid), message, fix=fix)
         return

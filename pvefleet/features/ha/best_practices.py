@@ -16,6 +16,7 @@ from pvefleet.core.findings.ha import GUEST_BOUND_TO_ITS_NODE, HARDWARE_WATCHDOG
 from pvefleet.core.findings.kind import PlaceholderValue
 from pvefleet.core.formatting import count, listed, size
 from pvefleet.core.storage.types import is_shared
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.features.guests.needs import Needs, needs_from_config
@@ -153,7 +154,7 @@ def _memory_findings(
         effect = f"HA would move guests with {size(peak[node])} of memory to {node}, which has {size(free[node])} free"
         fix = (
             manual_step("Free memory on {subject}, or make some guests prefer another node"),
-            pvefleet_step("Simulate the failure", "pvefleet ha.what-if --lost {lost}"),
+            pvefleet_step("Simulate the failure", TaskCall("ha.what-if --lost {lost}")),
         )
         yield NODE_WOULD_RUN_OUT_OF_MEMORY.finding(node, f"if {cause} failed, {effect}", fix=fix, lost=lost_nodes[0])
 
@@ -199,7 +200,7 @@ def _fix_for_pinned_guest(
             remark("HA waits for the node after a failure if the guest is restricted to it"),
             pvefleet_step(
                 "restrict it to that node",
-                "pvefleet ha.add-rule {name} --guests {guest} --prefer {node} --strict",
+                TaskCall("ha.add-rule {name} --guests {guest} --prefer {node} --strict"),
                 condition="If the guest needs a device that only {node} has",
             ),
         )
@@ -212,7 +213,7 @@ def _fix_for_pinned_guest(
         fix = (
             pvefleet_step(
                 "Move the disks to shared storage, or replicate them to every node on which HA may start the guest",
-                "pvefleet replication.create {guest} {node}",
+                TaskCall("replication.create {guest} {node}"),
             ),
         )
         return (fix, {"guest": vmid, "node": target}) if target else None
@@ -307,7 +308,7 @@ def _mapping_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]
                 pvefleet_step(
                     "Add a device of each missing node to the mapping, or restrict the guests to the nodes that have "
                     "one",
-                    "pvefleet ha.add-rule {name} --guests {guests} --prefer {nodes} --strict",
+                    TaskCall("ha.add-rule {name} --guests {guests} --prefer {nodes} --strict"),
                 ),
             )
             yield GUEST_BOUND_TO_ITS_NODE.finding(
@@ -338,7 +339,7 @@ def _other_requirement_findings(facts: ClusterFacts, protected: Sequence[_Starte
                 doubts[guest.guest.vmid] += fit.doubts
     fix = (
         manual_step("Provide what is missing on {subject}, or exclude that node with a strict node affinity rule"),
-        pvefleet_step("List the rules", "pvefleet ha.rules"),
+        pvefleet_step("List the rules", TaskCall("ha.rules")),
     )
     for name, reasons in sorted(unfit.items()):
         message = f"HA may start {abbreviate_names(list(reasons))} on {name}, where the start would fail"

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.ha.report import ManagerState
 from pvefleet.features.ha.report_rows import manager_state
 from pvefleet.features.ha.stopped_services import CRM, stopped_units
@@ -38,12 +39,12 @@ def unblocking_steps(view: HaModel, blocking: Mapping[str, str]) -> Iterator[Nex
     node, resources = view.source_node, view.resources.or_else({})
     yield remark("The CRM cannot recover a guest that has left the fenced node, and does no other work meanwhile")
     for fenced in sorted({view.services[sid].node for sid in blocking}):
-        yield pvefleet_step(f"Confirm that {fenced} is down or has rebooted", f"pvefleet node.evidence {fenced}")
+        yield pvefleet_step(f"Confirm that {fenced} is down or has rebooted", TaskCall("node.evidence", fenced))
     for sid in blocking:
         yield native_step(f"Let HA ignore {sid}, on {node}", f"ha-manager set {sid} --state ignored", node=node)
     for sid in blocking:
         vmid = resources[sid].vmid
-        yield pvefleet_step(f"Remove any lock that a migration has left on {sid}", f"pvefleet guest.unlock {vmid}")
+        yield pvefleet_step(f"Remove any lock that a migration has left on {sid}", TaskCall("guest.unlock", vmid))
         yield native_step(
             f"restore the requested state of {sid}, on {node}",
             f"ha-manager set {sid} --state {resources[sid].state or 'started'}",

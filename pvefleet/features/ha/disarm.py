@@ -12,6 +12,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
@@ -112,7 +113,7 @@ class DisarmHa(_SwitchHa):
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         if outcome.applied:
-            yield pvefleet_step("HA recovers no guests until you arm it again", f"{PROGRAM} ha.arm")
+            yield pvefleet_step("HA recovers no guests until you arm it again", TaskCall("ha.arm"))
         if outcome.applied and outcome.premise.service_nodes:
             for node in outcome.premise.offline:
                 yield remark(
@@ -128,7 +129,7 @@ class DisarmHa(_SwitchHa):
                 "Never kill an LRM: the watchdog would reset its node. An LRM does not stop while HA is "
                 "migrating one of its resources. To release that resource, run ha-manager set SID --state "
                 "ignored. Find the resource",
-                f"{PROGRAM} ha.status",
+                TaskCall("ha.status"),
             )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

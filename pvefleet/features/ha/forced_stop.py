@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import GUESTS_SHUT_DOWN_BY_HA
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.startup import shutdown_timeout, startup_of
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.guests.guest import Guest
@@ -44,7 +45,7 @@ def shutdown_finding(cluster: str, guests: Sequence[Guest]) -> Finding:
             f"set the HA resources to ignored and then shut each guest down on its node, for example with '{shutdown}'",
             condition="To allow a longer shutdown",
         ),
-        pvefleet_step("Set them to ignored, which keeps them running", "pvefleet ha.disable {guests}"),
+        pvefleet_step("Set them to ignored, which keeps them running", TaskCall("ha.disable {guests}")),
     )
     vmids = ",".join(str(guest.vmid) for guest in guests)
     return GUESTS_SHUT_DOWN_BY_HA.finding(cluster, "; ".join(parts), fix=fix, guests=vmids)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
 from pvefleet.engine.steps import ActionStep, Step
@@ -109,7 +109,9 @@ def is_kept_in_place(facts: ClusterFacts, *, guest: KeptGuest) -> Verdict:
 def advice(guests: Sequence[KeptGuest]) -> Iterator[NextStep]:
     """Yield how to restore the settings of the kept guests. The status then leads to the salvage."""
     for guest in guests:
-        restore = f"ha.enable {guest.vmid}" if guest.is_ignored else f"ha.set {guest.vmid} --failback yes"
-        yield pvefleet_step(f"{guest.explanation}. After guest.salvage {guest.data_node}, run", f"{PROGRAM} {restore}")
+        restore = TaskCall("ha.set", guest.vmid, "--failback", "yes")
+        if guest.is_ignored:
+            restore = TaskCall("ha.enable", guest.vmid)
+        yield pvefleet_step(f"{guest.explanation}. After guest.salvage {guest.data_node}, run", restore)
     if guests:
-        yield suggest(f"{PROGRAM} cluster.status")
+        yield suggest(TaskCall("cluster.status"))

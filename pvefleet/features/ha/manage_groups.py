@@ -10,8 +10,8 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import Details, GuestMove
@@ -180,7 +180,7 @@ class AddGroup(_WriteGroup):
         """Return the new group. If a group of this name exists, it must have the same settings."""
         after = requested_group(facts, self.request, None)
         if before not in (None, after):
-            hint = pvefleet_step("use", f"{PROGRAM} ha.set-group {self.group}", condition="to change the group")
+            hint = pvefleet_step("use", TaskCall("ha.set-group", self.group), condition="to change the group")
             raise UsageError(f"HA group {self.group} already exists with different settings", hint=hint)
         return after, requested_members(facts, ha, self.request, members)
 

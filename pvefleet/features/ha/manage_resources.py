@@ -13,7 +13,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import GUEST_BOUND_TO_ITS_NODE, HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.core.findings.storage import SHARING_UNKNOWN
 from pvefleet.core.formatting import count, listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -169,7 +169,7 @@ class _ManageGuests(Procedure[Premise]):
         """Name the command that clears the HA state ``error``, in which a failed start or shutdown ends."""
         managed = [guest.sid for guest in outcome.premise.guests if guest.after and guest.after.state != IGNORED]
         if managed and outcome.incomplete and self.name in outcome.acted:
-            recover = f"{PROGRAM} ha.recover {managed[0].partition(':')[2] if len(managed) == 1 else 'VMID'}"
+            recover = TaskCall("ha.recover", managed[0].partition(":")[2] if len(managed) == 1 else "VMID")
             yield pvefleet_step("recover it", recover, condition="If an HA resource is in error state")
 
     def _selected_guests(self, facts: ClusterFacts) -> Sequence[Guest]:
@@ -192,7 +192,7 @@ class _ManageGuests(Procedure[Premise]):
         if ha.all_support_rules is False and any(
             change.after and _failback(change.before) != _failback(change.after) for change in changes
         ):
-            hint = pvefleet_step("set it on the group", f"{PROGRAM} ha.set-group GROUP --failback no")
+            hint = pvefleet_step("set it on the group", TaskCall("ha.set-group GROUP --failback no"))
             raise Refused("Proxmox VE 8 supports failback only for HA groups, not for single resources", hint=hint)
         return ha, tuple(changes)
 
@@ -326,7 +326,7 @@ class DisableGuests(_ManageGuests):
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         if outcome.applied:
             yield pvefleet_step(
-                "HA does not restart or recover these guests until you run", f"{PROGRAM} ha.enable {self.guests}"
+                "HA does not restart or recover these guests until you run", TaskCall("ha.enable", self.guests)
             )
 
     def title(self, names: str) -> str:

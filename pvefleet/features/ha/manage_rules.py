@@ -12,6 +12,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import NODE_PRIORITIES_EQUALIZED, RULE_WITHOUT_NODE, RULE_WOULD_CONFLICT
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import Details, GuestMove
@@ -202,7 +203,7 @@ class AddRule(_WriteRule):
         """Return the new rule. If a rule of this name exists, it must have the same settings."""
         after = requested_rule(facts, ha, self.rule, self.request, None)
         if before not in (None, after):
-            hint = pvefleet_step("use", f"{PROGRAM} ha.set-rule {self.rule}", condition="to change the rule")
+            hint = pvefleet_step("use", TaskCall("ha.set-rule", self.rule), condition="to change the rule")
             raise UsageError(f"HA rule {self.rule} already exists with different settings", hint=hint)
         return after
 

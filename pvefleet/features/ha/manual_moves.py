@@ -9,6 +9,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import GUESTS_WITHOUT_NODE
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.guests.placement.fit import Doubt
@@ -67,7 +68,7 @@ def blocked_move_findings(blocked: Sequence[Guest], lost: frozenset[str]) -> Ite
         names = abbreviate_names([sid_of(guest) for guest in blocked if guest.node == node])
         move = "failover" if node in lost else "migration"
         task = f"runbook.drill --lost {node}" if node in lost else f"node.drain {node} --plan"
-        fix = (pvefleet_step("Show the fix for each guest", f"{PROGRAM} {task}"),)
+        fix = (pvefleet_step("Show the fix for each guest", TaskCall(task)),)
         yield GUESTS_WITHOUT_NODE.finding(node, f"a manual {move} of {names} from {node} would be blocked", fix=fix)
 
 

@@ -16,8 +16,8 @@ from pvefleet.core.findings.drain import (
     HA_WOULD_MIGRATE_BACK,
     OTHER_RESOURCES_MIGRATE_TOO,
 )
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, Revert
@@ -46,7 +46,7 @@ _RELOCATE_TIMEOUT = 4 * 3600.0
 _KINDS = {"qemu": "vm", "lxc": "ct"}
 _CHOOSE_ALLOWED_NODE = (
     manual_step("Choose a node that the strict rule allows"),
-    pvefleet_step("Show the rules", "pvefleet ha.rules"),
+    pvefleet_step("Show the rules", TaskCall("ha.rules")),
 )
 """The fix if a strict rule excludes the target. Such a rule applies even with failback disabled."""
 
@@ -142,7 +142,7 @@ class MoveRequest:
         service, resource = view.services.get(sid), view.resources.value.get(sid)
         if service is None or resource is None or view.manager is None:
             raise Refused(
-                f"the CRM does not manage {sid}", hint=pvefleet_step("check its HA state", f"{PROGRAM} ha.status")
+                f"the CRM does not manage {sid}", hint=pvefleet_step("check its HA state", TaskCall("ha.status"))
             )
         if self.node not in view.available_nodes.value:
             state = view.node_states.get(self.node, "unknown")
@@ -220,10 +220,10 @@ def _resolve_sid(facts: ClusterFacts, guest: str) -> str:
     resource = view.resources.value.get(sid)
     if resource is None or resource.state == "ignored":
         exists = sid in known.values()
-        hint = pvefleet_step("list the HA resources", f"{PROGRAM} ha.status")
+        hint = pvefleet_step("list the HA resources", TaskCall("ha.status"))
         if exists:
             hint = pvefleet_step(
-                "migrate the guest without HA", f"{PROGRAM} guest.migrate --guests {sid[3:]} --to NODE"
+                "migrate the guest without HA", TaskCall("guest.migrate --guests", sid[3:], "--to", "NODE")
             )
         raise UsageError(f"guest {guest} is {'not an HA resource' if resource is None else 'ignored by HA'}", hint=hint)
     return sid

@@ -12,8 +12,8 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guest_power import GUEST_IS_LOCKED
 from pvefleet.core.findings.ha import GUESTS_SHUT_DOWN_BY_HA
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
@@ -110,10 +110,10 @@ class RecoverGuest(Procedure[Premise]):
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         if outcome.applied and self.way == STOP:
-            start = f"{PROGRAM} ha.set {self.guest} --state started"
+            start = TaskCall("ha.set", self.guest, "--state", "started")
             yield pvefleet_step("start the guest", start, condition="When the cause is fixed")
         if outcome.stuck:
-            yield pvefleet_step("Choose another recovery option", f"{PROGRAM} ha.recover {self.guest}")
+            yield pvefleet_step("Choose another recovery option", TaskCall("ha.recover", self.guest))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield a finding if the method shuts down a running guest, or if a lock or an import blocks the start."""
@@ -131,7 +131,7 @@ class RecoverGuest(Procedure[Premise]):
                 f"HA will shut down {resource.label}",
                 fix=(
                     pvefleet_step(
-                        "", "pvefleet ha.recover {guests} --way keep", condition="To keep the guest running instead"
+                        "", TaskCall("ha.recover {guests} --way keep"), condition="To keep the guest running instead"
                     ),
                 ),
                 guests=resource.guest.vmid,
@@ -143,7 +143,7 @@ class RecoverGuest(Procedure[Premise]):
         if resource.stuck_state is None:
             raise NothingToDo(f"HA resource {resource.label} is not in error or recovery state")
         if self.way not in {method.name for method in recovery_methods(facts, resource)}:
-            hint = pvefleet_step("list the recovery options", f"{PROGRAM} ha.recover {self.guest} --plan")
+            hint = pvefleet_step("list the recovery options", TaskCall("ha.recover", self.guest, "--plan"))
             raise Refused(
                 f"{self.way} is not a recovery option for {resource.label} in state {resource.state}", hint=hint
             )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.ha.forced_stop import shutdown_warning
 from pvefleet.features.ha.recover_diagnosis import RuleRelaxation, StuckResource, StuckState, smallest_relaxation
@@ -30,7 +31,7 @@ def recovery_methods(facts: ClusterFacts, resource: StuckResource) -> tuple[HaRe
 
 
 def _method(resource: StuckResource, name: str, action: str, impact: str) -> HaRecoveryMethod:
-    return HaRecoveryMethod(name, action, impact, f"{PROGRAM} ha.recover {resource.guest.vmid} --way {name}")
+    return HaRecoveryMethod(name, action, impact, TaskCall("ha.recover", resource.guest.vmid, "--way", name))
 
 
 def _methods_for_error(resource: StuckResource) -> Iterator[HaRecoveryMethod]:
@@ -54,7 +55,7 @@ def _methods_for_error(resource: StuckResource) -> Iterator[HaRecoveryMethod]:
     else:
         # HA would consider a node with an idle LRM fenced, and would start the guest a second time.
         impact = f"guest {vmid} stays in its current state until {node} is back"
-        yield HaRecoveryMethod("", f"bring {node} back online", impact, f"{PROGRAM} node.evidence {node}")
+        yield HaRecoveryMethod("", f"bring {node} back online", impact, TaskCall("node.evidence", node))
         yield _manual_failover_method(resource)
 
 
@@ -64,11 +65,11 @@ def _methods_for_recovery(facts: ClusterFacts, resource: StuckResource) -> Itera
         if state == "maintenance":
             action = f"disable maintenance mode on {node}, if the HA rules allow that node"
             yield HaRecoveryMethod(
-                "", action, f"the guests drained from {node} also move back", f"{PROGRAM} node.undrain {node}"
+                "", action, f"the guests drained from {node} also move back", TaskCall("node.undrain", node)
             )
     action = f"bring {lost}, or another node that the HA rules allow, back online"
     impact = "the guest stays down until then; HA starts it automatically"
-    yield HaRecoveryMethod("", action, impact, f"{PROGRAM} node.evidence {lost}")
+    yield HaRecoveryMethod("", action, impact, TaskCall("node.evidence", lost))
     if resource.guest.state is GuestState.RUNNING:
         return
     relaxation = smallest_relaxation(facts, resource)
@@ -86,7 +87,7 @@ def _methods_for_recovery(facts: ClusterFacts, resource: StuckResource) -> Itera
 
 def _manual_failover_method(resource: StuckResource) -> HaRecoveryMethod:
     lost = resource.guest.node
-    command = f"{PROGRAM} guest.failover {lost} --guests {resource.guest.vmid}"
+    command = TaskCall("guest.failover", lost, "--guests", resource.guest.vmid)
     impact = f"{lost} must be confirmed down; unreplicated data may be lost"
     return HaRecoveryMethod("", "fail the guest over manually, from a replica or shared storage", impact, command)
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field, replace
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import unknown_node_hint
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import Selector, TermKind, parse
@@ -63,7 +63,7 @@ def sid_of(guest: Guest | PlacedGuest) -> str:
 def not_an_ha_resource(vmid: int) -> UsageError:
     """Return the error for a guest that a command requires to be an HA resource."""
     return UsageError(
-        f"guest {vmid} is not an HA resource", hint=pvefleet_step("add it to HA first", f"{PROGRAM} ha.add {vmid}")
+        f"guest {vmid} is not an HA resource", hint=pvefleet_step("add it to HA first", TaskCall("ha.add", vmid))
     )
 
 
@@ -77,7 +77,7 @@ def select_ha_resources(facts: ClusterFacts, view: HaModel, selector_text: str) 
     named = [guest for guest in outside if _is_named_explicitly(guest, selector)]
     if named or len(outside) == len(chosen):
         vmids = ",".join(str(guest.vmid) for guest in named or outside)
-        hint = pvefleet_step("add them to HA first", f"{PROGRAM} ha.add {vmids}")
+        hint = pvefleet_step("add them to HA first", TaskCall("ha.add", vmids))
         raise UsageError(f"these guests are not HA resources: {vmids}", hint=hint)
     return tuple(sid_of(guest) for guest in chosen if sid_of(guest) in managed)
 
@@ -100,7 +100,7 @@ def requested_rule(
     _require_matching_type(name, request, before)
     settings = replace(before, guests=_members(facts, view, request, before))
     if not settings.guests:
-        hint = pvefleet_step("remove the rule instead", f"{PROGRAM} ha.remove-rule {name}")
+        hint = pvefleet_step("remove the rule instead", TaskCall("ha.remove-rule", name))
         raise UsageError(f"HA rule {name} would have no resources left", hint=hint)
     settings = settings.with_options(_options(request))
     if request.prefer or request.avoid:

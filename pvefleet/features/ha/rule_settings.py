@@ -10,7 +10,7 @@ from parsers.ha_rules_cfg import HaRule
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.comments import withhold
 from pvefleet.core.errors import Refused
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.state import HaModel
@@ -137,18 +137,18 @@ def with_group(
 def require_rule_support(view: HaModel, name: str) -> None:
     """Raise Refused unless the cluster runs Proxmox VE 9 and its groups have been migrated to rules."""
     if _runs_pve_8(view):
-        hint = pvefleet_step("use an HA group", f"{PROGRAM} ha.add-group {name} --prefer NODE")
+        hint = pvefleet_step("use an HA group", TaskCall("ha.add-group", name, "--prefer", "NODE"))
         raise Refused("Proxmox VE 8 does not support HA rules", hint=hint)
     if view.groups.or_none:
         names = ", ".join(sorted(view.groups.value))
-        hint = pvefleet_step("find out what delays the migration", f"{PROGRAM} ha.groups")
+        hint = pvefleet_step("find out what delays the migration", TaskCall("ha.groups"))
         raise Refused(f"cannot change HA rules until these HA groups are migrated to rules: {names}", hint=hint)
 
 
 def require_group_support(view: HaModel, name: str) -> None:
     """Raise Refused unless the cluster runs Proxmox VE 8."""
     if not _runs_pve_8(view):
-        hint = pvefleet_step("use a node affinity rule", f"{PROGRAM} ha.add-rule {name} --prefer NODE")
+        hint = pvefleet_step("use a node affinity rule", TaskCall("ha.add-rule", name, "--prefer", "NODE"))
         raise Refused("Proxmox VE 9 has replaced HA groups with HA rules", hint=hint)
 
 

@@ -15,6 +15,7 @@ from pvefleet.core.advice import pvefleet_step, remark
 from pvefleet.core.comments import EXISTING, SUSPENSION_MARKER
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import RULE_SUSPENDED
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import all_constraints
@@ -118,7 +119,7 @@ def suspended_rule_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Find
             node = names.in_inventory(pve_name)
             task = "ha.set-group" if rule.is_group else "ha.set-rule"
             option = "--strict" if rule.is_group or rule.was_group else "--on"
-            restore = pvefleet_step("Restore the rule", f"pvefleet {task} {{subject}} {option}")
+            restore = pvefleet_step("Restore the rule", TaskCall(task, "{subject}", option))
             fix = (remark(f"{node} has left the cluster"), restore) if view.nodes and node not in view.nodes else ()
             message = f"{rule.label} is suspended for the drain of {node}"
             yield RULE_SUSPENDED.finding(rule.name, message, fix=fix, node=node)

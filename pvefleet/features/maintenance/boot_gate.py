@@ -7,11 +7,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from pvefleet.core.advice import Fix, manual_step, pvefleet_step
+from pvefleet.core.advice import Fix, accept_step, pvefleet_step
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD
-from pvefleet.core.program import PROGRAM
-from pvefleet.core.statements import accept_option
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.steps import OnResume, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -73,10 +72,10 @@ def _blocking_findings(facts: ClusterFacts, node: str, accepted: Sequence[str]) 
 
 
 def _fix(_facts: ClusterFacts, *, node: str, risks: Sequence[str]) -> Fix:
-    options = " ".join(map(accept_option, risks))
+    accept = accept_step(*risks, condition=f"To reboot {node} without a fix")
     return (
-        manual_step(f"add {options} to run.resume", condition=f"To reboot {node} without a fix"),
-        pvefleet_step(f"Show the fixes for the next boot of {node}", f"{PROGRAM} node.check-boot {node}"),
+        replace(accept, text=f"{accept.text} to run.resume"),
+        pvefleet_step(f"Show the fixes for the next boot of {node}", TaskCall("node.check-boot", node)),
     )
 
 

@@ -11,7 +11,7 @@ from pvefleet.cli.change import run_context_for
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import run_state
 from pvefleet.engine.journal_copies import KnownRun
@@ -68,7 +68,7 @@ def maintenance(fleet: Fleet, switch: str) -> Drain | Undrain:
     if switch not in ("on", "off"):
         raise UsageError(
             f"maintenance mode must be on or off, not {switch!r}",
-            hint=suggest(f"{PROGRAM} ha.maintenance {fleet.targets[0].name} on"),
+            hint=suggest(TaskCall("ha.maintenance", fleet.targets[0].name, "on")),
         )
     return Drain(fleet.targets[0].name) if switch == "on" else undrain(fleet)
 

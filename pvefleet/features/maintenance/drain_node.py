@@ -14,7 +14,7 @@ from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -117,7 +117,7 @@ class Drain(Procedure[DrainPlan]):
             state = f"HA is not in use, so {self.node} is not in maintenance mode. To bring its guests back, run"
         in_maintenance = f"maintenance/{self.node}" in outcome.acted and f"service/{self.node}" not in outcome.acted
         if outcome.applied or (outcome.incomplete and in_maintenance and not stopped):
-            yield pvefleet_step(state, f"{PROGRAM} node.undrain {self.node}")
+            yield pvefleet_step(state, TaskCall("node.undrain", self.node))
         if outcome.applied:
             yield from (remark(f"{rule.label} stays suspended until then") for rule in premise.suspended)
             for medium in premise.media:
@@ -126,7 +126,7 @@ class Drain(Procedure[DrainPlan]):
                 yield native_step(text, insert, node=self.node)
         yield from stopped
         if outcome.failed and outcome.observe and _is_empty(premise)(outcome.observe(unplanned_guests.READS)).final:
-            command = " ".join((PROGRAM, self.name, self.node, *self.drain_options.flags))
+            command = TaskCall(self.name, self.node, *self.drain_options.flags)
             yield from (pvefleet_step(f"drain the guests that are new on {self.node}", command), suggest(command))
 
 

@@ -11,7 +11,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import GUESTS_CANNOT_MIGRATE, HA_NOT_PROCESSING_COMMANDS
 from pvefleet.core.formatting import count, listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.engine.transfer_watch import STALL_SECONDS
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -89,7 +89,7 @@ class DrainPlan:
 def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> DrainPlan:
     """Return the plan for draining *node*, based on the verdicts on its guests."""
     if not (member := has_quorum(facts, node=node)).met:
-        raise Refused(member.why, hint=suggest(f"{PROGRAM} cluster.status"))
+        raise Refused(member.why, hint=suggest(TaskCall("cluster.status")))
     through = resource_steps.ha_manager_node(facts, build_ha_model(facts))
     if not through:
         raise Refused("cannot send commands to HA: pmxcfs (/etc/pve) is not writable on any node")
@@ -269,7 +269,7 @@ def blocked_guests_findings(
     if not refused:
         return
     advice, retry = _advice(facts, judge, options, command)
-    fix = (*advice, pvefleet_step("Then check the plan again", "pvefleet {retry}"))
+    fix = (*advice, pvefleet_step("Then check the plan again", TaskCall("{retry}")))
     for node, verdicts in refused.items():
         vmids = [guest.vmid for guest in verdicts.blocked]
         message = f"{count(len(vmids), 'guest')} cannot be migrated off {node}: {', '.join(map(str, vmids))}"

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import REBOOT_LOSES_QUORUM, RUNNING_ON_TARGET_NODE
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -102,14 +102,14 @@ def no_return_advice(node: str) -> Fix:
     """Return what to try if *node* does not return from its reboot."""
     return (
         pvefleet_step(
-            f"{node} may still be booting or waiting for input on its console", f"{PROGRAM} node.power {node} status"
+            f"{node} may still be booting or waiting for input on its console", TaskCall("node.power", node, "status")
         ),
         pvefleet_step(
-            "", f"{PROGRAM} runbook.run node-does-not-boot --set node={node}", condition=f"if {node} does not boot"
+            "", TaskCall("runbook.run node-does-not-boot --set", f"node={node}"), condition=f"if {node} does not boot"
         ),
         pvefleet_step(
             f"the guests of {node} can keep running on other nodes; to bring them back after run.clean",
-            f"{PROGRAM} node.undrain {node}",
+            TaskCall("node.undrain", node),
         ),
     )
 

@@ -16,7 +16,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.reboots import RESUME_FROM_ANOTHER_HOST
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
@@ -361,7 +361,7 @@ class Reboot(Procedure[Premise]):
         was_blocked = outcome.state is RunState.CLEANED and Phase.REFUSED in outcome.phases.values()
         continues = was_blocked or (outcome.failed and len(remaining) < len(drains))
         if remaining and (continues or len(remaining) < len(drains)):
-            command = f"{PROGRAM} node.reboot {' '.join((*remaining, *self._flags()))}"
+            command = TaskCall("node.reboot", *(*remaining, *self._flags()))
             how = "If you abort the run, continue with" if outcome.is_open else "Continue with"
             yield pvefleet_step(f"some nodes were not rebooted. {how}", command)
             yield from (suggest(command),) if continues else ()

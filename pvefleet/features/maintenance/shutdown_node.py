@@ -9,7 +9,7 @@ from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
@@ -81,7 +81,7 @@ class Shutdown(Procedure[DrainPlan]):
                 yield from (remark(finding.message), *finding.advice)
         if outcome.applied:
             text = f"{self.node} stays in maintenance mode; after you power it on, run"
-            yield pvefleet_step(text, f"{PROGRAM} node.undrain {self.node}")
+            yield pvefleet_step(text, TaskCall("node.undrain", self.node))
         yield from stop_steps.stopped_guests_advice(outcome.premise, outcome)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:

@@ -13,7 +13,7 @@ from typing import Any
 
 from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import duration
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -159,7 +159,7 @@ def stopped_guests_advice(drain: DrainPlan, outcome: Outcome[Any]) -> Fix:
 
 def undrain_advice(text: str, node: str, outcome: Outcome[Any]) -> Fix:
     """Advise ``node.undrain``, which is the next command once the run is closed."""
-    command = f"{PROGRAM} node.undrain {node}"
+    command = TaskCall("node.undrain", node)
     condition = "After you abort the run" if outcome.is_open else ""
     return pvefleet_step(text, command, condition=condition), suggest(command)
 

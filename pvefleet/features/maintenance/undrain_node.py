@@ -15,6 +15,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -152,11 +153,11 @@ class Undrain(Procedure[UndrainPlan]):
     def premise(self, facts: ClusterFacts) -> UndrainPlan:
         """Return the guests to migrate, start and verify."""
         if not (member := gates.has_quorum(facts, node=self.node)).met:
-            raise Refused(member.why, hint=suggest(f"{PROGRAM} cluster.status"))
+            raise Refused(member.why, hint=suggest(TaskCall("cluster.status")))
         inventory, view = guest_inventory(facts), build_ha_model(facts)
         if not inventory.known or not view.resources.is_read:
             raise Refused(
-                "the guest list or the HA configuration could not be read", hint=suggest(f"{PROGRAM} cluster.status")
+                "the guest list or the HA configuration could not be read", hint=suggest(TaskCall("cluster.status"))
             )
         outlook = self._outlook(facts)
         going = outlook.plan.migrations
@@ -218,7 +219,7 @@ class Undrain(Procedure[UndrainPlan]):
     def advice(self, outcome: Outcome[UndrainPlan]) -> Iterator[NextStep]:
         if outcome.incomplete:
             yield remark(f"some guests may not be back on {self.node}; node.undrain shows what blocks each guest")
-            yield suggest(f"{PROGRAM} node.undrain {self.node}")
+            yield suggest(TaskCall("node.undrain", self.node))
 
     def _lanes(self, premise: UndrainPlan) -> Iterator[Lane]:
         """Yield the end of the maintenance with the starts of HA guests, and a lane for each other guest."""
@@ -267,7 +268,7 @@ class Undrain(Procedure[UndrainPlan]):
         if wanted:
             plan = migration_plan(facts, ",".join(wanted), self.node, MigrationMode.MIGRATE, with_ha=in_service)
         blocked |= {guest.vmid: guest.why for guest in plan.staying}
-        failback = f"{PROGRAM} guest.failback --to {self.node} --plan"
+        failback = TaskCall("guest.failback --to", self.node, "--plan")
         blocked |= {
             copy.guest.vmid: f"the guest's disks are missing on {copy.source}: {failback}"
             for copy in plan.from_replicas

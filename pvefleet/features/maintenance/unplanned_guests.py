@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from pvefleet.core.advice import Fix, pvefleet_step
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
@@ -84,7 +84,7 @@ def _removal_fix(facts: ClusterFacts, *, node: str, vmids: Sequence[int], target
     known = guests_by_vmid(facts)
     if strays := [vmid for vmid in vmids if vmid not in known or known[vmid].node != node]:
         text = f"{node} does not own {gates.format_vmids(strays)}; find and stop the stray process"
-        return (pvefleet_step(text, f"{PROGRAM} cluster.check"),)
+        return (pvefleet_step(text, TaskCall("cluster.check")),)
     shut_down = partial(pvefleet_step, f"shut down {gates.format_vmids(vmids)}", _command("guest.shutdown", vmids))
     eligible = set(gates.eligible_target_nodes(facts)) - {node}
     for target in (name for group in targets for name in sorted(eligible.intersection(group))):
@@ -92,10 +92,10 @@ def _removal_fix(facts: ClusterFacts, *, node: str, vmids: Sequence[int], target
         results = (place_guest(guest, place).result for guest in largest_first(known[vmid] for vmid in vmids))
         if moved := sorted(move.vmid for move in results if isinstance(move, Migration) and not move.unverified):
             text = f"migrate {gates.format_vmids(moved)} to {target}"
-            migrate = pvefleet_step(text, f"{_command('guest.migrate', moved)} {target}")
+            migrate = pvefleet_step(text, _command("guest.migrate", moved).plus(target))
             return shut_down(condition="If a downtime is acceptable"), migrate
     return (shut_down(),)
 
 
-def _command(task: str, vmids: Sequence[int]) -> str:
-    return f"{PROGRAM} {task} {','.join(map(str, vmids))}"
+def _command(task: str, vmids: Sequence[int]) -> TaskCall:
+    return TaskCall(task, ",".join(map(str, vmids)))

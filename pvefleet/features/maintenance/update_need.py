@@ -14,6 +14,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.reboots import REBOOT_NOT_NEEDED
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.reports.packages import NodePackages
 from pvefleet.engine.reports.runs import SKIPPED, Details
@@ -63,7 +64,7 @@ def cheaper_remedies(facts: ClusterFacts, nodes: Sequence[str], *, update: bool)
                 f"the pending upgrade of {node} does not change its kernel",
                 fix=(
                     pvefleet_step(
-                        "", "pvefleet node.update {subject}", condition="To upgrade without moving guests or rebooting"
+                        "", TaskCall("node.update {subject}"), condition="To upgrade without moving guests or rebooting"
                     ),
                 ),
             )

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.core.advice import NextStep, pvefleet_step, suggest
+from pvefleet.core.advice import NextStep, pvefleet_step, run_next, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import HA_NOT_PROCESSING_COMMANDS
@@ -21,6 +21,7 @@ from pvefleet.core.findings.quorum import QUORUM_LOST
 from pvefleet.core.findings.restart import RESTART_LOSES_QUORUM, RESTART_WATCHDOG_ARMED
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.lanes import Lane
@@ -126,7 +127,7 @@ class Update(Procedure[UpdatePremise]):
         if self._armed_restarts(facts) and cluster_health.link_count(facts) < _SAFE_LINKS:
             raise Refused(
                 "with only one corosync link, the risk of an armed watchdog cannot be accepted",
-                hint=suggest(self._drain_fix.command),
+                hint=run_next(self._drain_fix.command),
             )
         if is_standalone_host(facts):
             return UpdatePremise((_turn_of(facts, self.nodes[0]),), False, _MIN_STABLE_SECONDS, is_standalone=True)
@@ -166,7 +167,7 @@ class Update(Procedure[UpdatePremise]):
 
     @property
     def _drain_fix(self) -> NextStep:
-        command = f"{PROGRAM} node.reboot {' '.join(self.nodes)} --update --if-needed"
+        command = TaskCall("node.reboot", *self.nodes, "--update", "--if-needed")
         return pvefleet_step("Drain each node for its upgrade, and reboot it", command)
 
     def _armed_restarts(self, facts: ClusterFacts) -> list[str]:
@@ -235,16 +236,18 @@ class Update(Procedure[UpdatePremise]):
             yield from self._advice_after_new_lists(outcome)
             return
         if at_risk := dict(boot_gate.problems_after_upgrade(outcome, self.nodes)):
-            yield suggest(f"{PROGRAM} node.check-boot {' '.join(at_risk)}")
-        if pending := " ".join(row.node for row in self.run_details(outcome).packages if row.needs_reboot):
-            reboot = "cluster.exec {} -- systemctl reboot" if outcome.premise.is_standalone else "node.reboot {}"
-            yield suggest(f"{PROGRAM} {reboot.format(pending)}")
+            yield suggest(TaskCall("node.check-boot", *at_risk))
+        pending = [row.node for row in self.run_details(outcome).packages if row.needs_reboot]
+        if pending and outcome.premise.is_standalone:
+            yield suggest(TaskCall("cluster.exec", *pending, "--", "systemctl", "reboot"))
+        elif pending:
+            yield suggest(TaskCall("node.reboot", *pending))
 
     def _advice_after_new_lists(self, outcome: Outcome[UpdatePremise]) -> Iterator[NextStep]:
         """Yield the fix for a corosync upgrade that only the new package lists have shown."""
         was_refused = not outcome.is_open and Phase.REFUSED in outcome.phases.values()
         if was_refused and outcome.observe and self._armed_restarts(outcome.observe(self.reads)):
-            yield from (self._drain_fix, suggest(self._drain_fix.command))
+            yield from (self._drain_fix, *run_next(self._drain_fix.command))
 
 
 def _turn_of(facts: ClusterFacts, node: str) -> UpdateTurn:

@@ -20,7 +20,7 @@ from pvefleet.core.findings.reboots import (
     UPGRADE_REMOVES_PROXMOX,
 )
 from pvefleet.core.formatting import count
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.core.versions import version_numbers
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import Command
@@ -199,7 +199,9 @@ def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
 def apt_log_hint(verb: str, nodes: tuple[str, ...]) -> Iterator[NextStep]:
     """Yield the command that shows the apt log of a step whose id starts with *verb*; nothing for other steps."""
     if task := {"lists": LISTS, "upgrade": UPGRADE}.get(verb):
-        yield pvefleet_step("show the full apt log", f"{PROGRAM} -H {','.join(nodes)} cluster.exec -- cat {_log(task)}")
+        yield pvefleet_step(
+            "show the full apt log", TaskCall("-H", ",".join(nodes), "cluster.exec", "--", "cat", _log(task))
+        )
 
 
 def apt_update_step(since: Mapping[str, int]) -> ActionStep:

@@ -9,7 +9,7 @@ from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import detached
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
@@ -56,7 +56,7 @@ class CreateCluster(Procedure[CreatePremise]):
 
     def advice(self, outcome: Outcome[CreatePremise]) -> Iterator[NextStep]:
         if outcome.applied:
-            yield pvefleet_step("", f"{PROGRAM} -H NODE cluster.join", condition="To add another node to the cluster")
+            yield pvefleet_step("", TaskCall("-H NODE cluster.join"), condition="To add another node to the cluster")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from preflight.create_findings(facts, founder=self.founder)

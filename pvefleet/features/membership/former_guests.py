@@ -11,8 +11,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.joining import JOIN_OVERWRITES_DATA
 from pvefleet.core.findings.preflight import GUESTS_UNDER_SAME_NODE_NAME
 from pvefleet.core.formatting import count, listed, selector_for
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.storage.types import is_sharing_unknown
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -32,7 +32,7 @@ from pvefleet.model.replicas.volumes import dataset_of, local_disks
 DISK_SECTIONS = (GUEST_CONFIGS, REPLICATION)
 """The sections without which the disks of inherited guests are reported as not checked."""
 
-_JOIN_COMMAND = f"{PROGRAM} -H {{subject}} cluster.join {{arguments}}"
+_JOIN_COMMAND = TaskCall("-H {subject} cluster.join {arguments}")
 _JOIN = (
     manual_step("Make sure that the old installation of {subject} is not running on other hardware"),
     pvefleet_step("Then join the node", _JOIN_COMMAND),
@@ -112,7 +112,7 @@ def former_guest_findings(facts: ClusterFacts, node: NodeFacts, members: Sequenc
         if pool := next((guest.pool for guest in missing if guest.pool), None):
             fix = (
                 *pool.fix,
-                pvefleet_step("Then repeat the pre-checks", "pvefleet -H {subject} cluster.preflight"),
+                pvefleet_step("Then repeat the pre-checks", TaskCall("-H {subject} cluster.preflight")),
                 pvefleet_step("join without it", _JOIN_COMMAND, condition=POOL_IS_LOST),
             )
     elif unchecked:
@@ -187,6 +187,6 @@ def inherited_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[Nod
     return InheritedGuests(tuple(onboot), tuple(others), tuple(unverified))
 
 
-def start_command(vmids: Sequence[int]) -> str:
+def start_command(vmids: Sequence[int]) -> TaskCall:
     """Return the command that starts these guests."""
-    return f"{PROGRAM} guest.start {selector_for(vmids)}"
+    return TaskCall("guest.start", selector_for(vmids))

@@ -19,7 +19,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.preflight import CLUSTER_HAS_QDEVICE, SSH_KEYS_NOT_EXCHANGED
 from pvefleet.core.formatting import count, listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
 from pvefleet.engine.commands import Command
@@ -169,14 +169,14 @@ class JoinCluster(Procedure[JoinPremise]):
         if outcome.applied:
             yield from _inherited_guests_advice(outcome)
         if outcome.undone:
-            reset = f"{PROGRAM} -H {','.join(joiner.name for joiner in self.joiners)} cluster.reset"
+            reset = TaskCall("-H", ",".join(joiner.name for joiner in self.joiners), "cluster.reset")
             condition = "If a node received cluster configuration but is not a member"
             yield pvefleet_step("reset that node", reset, condition=condition)
         for kind, _, node in (step.partition("/") for step in outcome.stuck):
             if kind in ("join", "finish"):
                 text = "you can abort the run, reset the node and start over"
                 condition = f"If {node} has already received cluster configuration"
-                yield pvefleet_step(text, f"{PROGRAM} -H {node} cluster.reset", condition=condition)
+                yield pvefleet_step(text, TaskCall("-H", node, "cluster.reset"), condition=condition)
         if outcome.is_open:
             yield suggest(outcome.resume_command)
 
@@ -383,7 +383,7 @@ def _newcomer(facts: ClusterFacts, candidate: Candidate, node: NodeFacts, member
     if keys is None or not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
-            hint=suggest(f"{PROGRAM} -H {node.name} cluster.exec -- pvecm updatecerts"),
+            hint=suggest(TaskCall("-H", node.name, "cluster.exec", "--", "pvecm", "updatecerts")),
         )
     state = node_standing(facts, node.name)
     inside = state in (Standing.MEMBER, Standing.AWAY)
@@ -400,7 +400,7 @@ def _inherited_guests_advice(outcome: Outcome[JoinPremise]) -> Iterator[NextStep
                 f"The disks of these guests on {name} are missing or were not checked: {listed(guests.unverified)}. "
                 "Start each guest once you have found its disks, or else recover it from a replica or a backup. "
                 "Find replicas",
-                f"{PROGRAM} replication.status",
+                TaskCall("replication.status"),
             )
         if guests.others:
             yield pvefleet_step(f"Start guests of {name} without onboot if you need them", start_command(guests.others))

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.machine_states import is_onboot
@@ -86,4 +86,4 @@ def onboot_advice(node: str, vmids: Sequence[int]) -> Iterator[NextStep]:
         node=node,
         condition="If a guest exists nowhere else",
     )
-    yield pvefleet_step("Compare the guests with those of the cluster", f"{PROGRAM} guest.list")
+    yield pvefleet_step("Compare the guests with those of the cluster", TaskCall("guest.list"))

@@ -15,7 +15,7 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import VIA_LOCAL
 from pvefleet.core.node_name import unknown_node_hint
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
@@ -85,13 +85,13 @@ def _no_cluster_error(fleet: Fleet, facts: ClusterFacts) -> Refused:
     if unread:
         return Refused(
             f"no member of cluster {fleet.cluster} was found, and {unread} could not be read; no changes were made",
-            hint=pvefleet_step("check why", f"{PROGRAM} cluster.nodes"),
+            hint=pvefleet_step("check why", TaskCall("cluster.nodes")),
         )
     others = [entry for entry in fleet.entries if entry not in fleet.targets]
     founder = founder_first(facts, [*others, *fleet.targets])[0].name
     return Refused(
         f"cluster {fleet.cluster} does not exist yet; no changes were made",
-        hint=pvefleet_step("create the cluster on one node", f"{PROGRAM} -H {founder} cluster.create {fleet.cluster}"),
+        hint=pvefleet_step("create the cluster on one node", TaskCall("-H", founder, "cluster.create", fleet.cluster)),
     )
 
 
@@ -157,7 +157,7 @@ def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False)
     if fleet.origin_node in names:
         raise UsageError(
             f"cannot remove {fleet.origin_node} while running on that node: it is powered off during the removal",
-            hint=pvefleet_step("run the removal from another node", f"{PROGRAM} cluster.remove {fleet.origin_node}"),
+            hint=pvefleet_step("run the removal from another node", TaskCall("cluster.remove", fleet.origin_node)),
         )
     if off and not dead:
         raise UsageError("--off applies only to nodes that are down", hint="add --dead")
@@ -167,7 +167,7 @@ def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False)
             hint="to remove several nodes that are down, add --dead",
         )
     if drain and dead:
-        hint = pvefleet_step("fail over its guests instead", f"{PROGRAM} guest.failover {names[0]}")
+        hint = pvefleet_step("fail over its guests instead", TaskCall("guest.failover", names[0]))
         raise UsageError(
             "cannot use --drain with --dead: guests cannot be migrated from a node that is down", hint=hint
         )

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from pvefleet.core.finding import Severity
 from pvefleet.core.findings.preflight import NO_QUORUM_UNTIL_SECOND_NODE
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.report import ClusterReport, LinkAddress, SuiteTest
+from pvefleet.core.task_call import TaskCall
 from pvefleet.model.nodes.standing import Standing
 
 SLOW_LINK_MS = 5.0
@@ -165,5 +165,5 @@ class PreflightReport(ClusterReport):
         if not joiners or problems - {NO_QUORUM_UNTIL_SECOND_NODE.code}:
             return ""
         if self.founder:
-            return f"{PROGRAM} -H {self.founder} cluster.create {self.cluster}"
-        return f"{PROGRAM} -H {joiners} cluster.join"
+            return TaskCall("-H", self.founder, "cluster.create", self.cluster)
+        return TaskCall("-H", joiners, "cluster.join")

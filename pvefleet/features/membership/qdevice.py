@@ -15,8 +15,8 @@ from typing import ClassVar, Unpack
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import detached
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
@@ -100,7 +100,7 @@ class _QdeviceChange(Procedure[QdevicePremise]):
         if not nodes or timers is None:
             raise Refused(
                 f"no node of {facts.cluster} is a cluster member; create the cluster first",
-                hint=suggest(f"{PROGRAM} -H {facts.nodes[0].name} cluster.create {facts.cluster}"),
+                hint=suggest(TaskCall("-H", facts.nodes[0].name, "cluster.create", facts.cluster)),
             )
         return QdevicePremise(
             nodes=nodes,
@@ -135,7 +135,7 @@ class SetUpQdevice(_QdeviceChange):
             yield pvefleet_step(
                 "The QDevice must be set up again whenever the number of nodes changes. cluster.remove handles "
                 "this automatically. To add a node",
-                f"{PROGRAM} -H NODE cluster.join --redo-qdevice",
+                TaskCall("-H NODE cluster.join --redo-qdevice"),
             )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:

@@ -18,8 +18,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.removal import LEAVING_NODE_HAS_GUESTS, LEAVING_NODE_IS_REPLICA_TARGET
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_runtime.scripts import shell_script
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import SINGLE_READ
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
@@ -120,17 +120,17 @@ class RemoveNode(Procedure[RemovePremise]):
         if outcome.undone:
             yield remark(f"If you want {names} back in the cluster, power it on")
             condition = "If a node was already removed from the nodelist"
-            yield pvefleet_step("reset it", f"{PROGRAM} -H {names} cluster.reset", condition=condition)
-            yield pvefleet_step("join it again", f"{PROGRAM} -H {names} cluster.join", condition="After the reset")
+            yield pvefleet_step("reset it", TaskCall("-H", names, "cluster.reset"), condition=condition)
+            yield pvefleet_step("join it again", TaskCall("-H", names, "cluster.join"), condition="After the reset")
         if not outcome.applied:
             return
         for node in self.nodes:
             yield pvefleet_step(
                 f"Keep {node} powered off: it must not boot on this network with its current installation. To "
                 "reuse the node, wipe its disk, or boot it and reset it",
-                f"{PROGRAM} -H {node} cluster.reset",
+                TaskCall("-H", node, "cluster.reset"),
             )
-            yield pvefleet_step("", f"{PROGRAM} -H {node} cluster.join", condition="To add the node again after that")
+            yield pvefleet_step("", TaskCall("-H", node, "cluster.join"), condition="To add the node again after that")
             yield remark(
                 f"The local settings of {node} are in this run's backup; its RESTORE file explains how to restore them"
             )
@@ -140,7 +140,7 @@ class RemoveNode(Procedure[RemovePremise]):
             yield pvefleet_step(
                 f"Replication jobs that targeted {self.nodes[0]} after the migration were deleted (possibly "
                 f"{', '.join(jobs)}). Check the remaining jobs",
-                f"{PROGRAM} replication.status",
+                TaskCall("replication.status"),
             )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:

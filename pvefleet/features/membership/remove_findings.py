@@ -30,7 +30,7 @@ from pvefleet.core.findings.removal import (
 )
 from pvefleet.core.findings.rescue import failover_command
 from pvefleet.core.formatting import count
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.features.guests.replicas import last_copy
@@ -49,13 +49,13 @@ from pvefleet.model.replicas.jobs import effective_target, replication_view
 _DRAIN = (
     pvefleet_step(
         "Let the removal migrate the node's guests and remove the replication jobs to it",
-        "pvefleet cluster.remove {subject} --drain",
+        TaskCall("cluster.remove {subject} --drain"),
     ),
 )
 _REPAIR_FIRST = (
     remark("{subject} is still running"),
     manual_step("Repair the node before you remove it"),
-    pvefleet_step("Show its state", "pvefleet cluster.status"),
+    pvefleet_step("Show its state", TaskCall("cluster.status")),
 )
 _SID_PREFIXES = {"qemu": "vm", "lxc": "ct"}
 
@@ -190,7 +190,7 @@ def _reference_findings(
     lines = node_references.find_node_references(facts, node.pve_name, staying)
     jobs = node_references.jobs_replicating_to(lines, node.pve_name)
     if jobs and not dead:
-        commands = tuple(f"{PROGRAM} replication.delete {job}" for job in jobs)
+        commands = tuple(TaskCall("replication.delete", job) for job in jobs)
         message = f"{node.name} is the target of {count(len(jobs), 'replication job')}"
         fix: Fix = _DRAIN if provable and incoming_jobs(facts, node.name) else ()
         fix = NODE_SEPARATED.fix if node.name in separated_nodes(facts) else fix

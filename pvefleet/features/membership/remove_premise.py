@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.maintenance.drain_plan import DrainPlan
 from pvefleet.features.membership.delnode import LeavingNode
 from pvefleet.features.membership.remove_drain import JobGroup
@@ -53,5 +53,5 @@ def deferred_qdevice_note(premise: RemovePremise) -> Fix:
     return (
         remark("The QDevice is still set up for the previous number of nodes"),
         manual_step(f"Bring {offline} back online"),
-        pvefleet_step("Then remove the QDevice", f"{PROGRAM} cluster.qdevice-remove"),
+        pvefleet_step("Then remove the QDevice", TaskCall("cluster.qdevice-remove")),
     )

@@ -12,8 +12,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_runtime.revert_timer import ARM_RUN_TIMER
 from pvefleet.core.node_runtime.scripts import shell_script
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.lanes import Lane
@@ -143,14 +143,14 @@ class ResetNode(Procedure[ResetPremise]):
         yield from kept_guests.onboot_advice(self.node, outcome.premise.onboot_off)
         if outcome.premise.isolated:
             condition = f"If {self.node} is still in the cluster's nodelist"
-            yield pvefleet_step("run on a member", f"{PROGRAM} cluster.remove {self.node}", condition=condition)
+            yield pvefleet_step("run on a member", TaskCall("cluster.remove", self.node), condition=condition)
         elif outcome.premise.removal:
             yield from deferred_qdevice_note(outcome.premise.removal)
         if outcome.premise.removal and (departed := outcome.premise.departed_guests):
             (leaving,) = outcome.premise.removal.leaving
             yield from release_steps(self.node, leaving.pve_name, leaving.through, departed)
         elif outcome.done:
-            yield suggest(f"{PROGRAM} -H {self.node} cluster.join")
+            yield suggest(TaskCall("-H", self.node, "cluster.join"))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers of the reset, and the configuration that the node loses."""

@@ -22,6 +22,7 @@ from pvefleet.core.findings.separation import (
 from pvefleet.core.formatting import count
 from pvefleet.core.node import VIA_LOCAL
 from pvefleet.core.storage.types import is_local
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
@@ -45,13 +46,13 @@ RESET_TASK = "reset"
 DELETED_FILES = ("ha/resources.cfg", "ha/rules.cfg", "ha/groups.cfg", "replication.cfg")
 """Files in /etc/pve that a reset deletes, because they would affect the other nodes' guests or replicas."""
 _JOIN_AGAIN = (
-    pvefleet_step("", "pvefleet -H {subject} cluster.preflight", condition="To join {subject} again instead"),
+    pvefleet_step("", TaskCall("-H {subject} cluster.preflight"), condition="To join {subject} again instead"),
 )
 _KEEP_GUESTS = (
     manual_step("Make sure that the cluster does not run these guests: HA may have recovered them on another node"),
     pvefleet_step(
         "Then let {subject} keep them",
-        f"pvefleet -H {{subject}} cluster.reset --accept {RESET_KEEPS_GUESTS}:{{subject}}='the node keeps its guests'",
+        TaskCall("-H {subject} cluster.reset --accept", f"{RESET_KEEPS_GUESTS}:{{subject}}=the node keeps its guests"),
     ),
 )
 _ENABLE_STORAGE = (

@@ -12,7 +12,7 @@ from parsers.guest_conf import GuestConf
 from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.joining import DO_NOT_DESTROY
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -58,7 +58,7 @@ def rejoin_steps(facts: ClusterFacts, node: NodeFacts) -> Iterator[NextStep]:
         "rm -f /etc/pve/nodes/*/qemu-server/*.conf /etc/pve/nodes/*/lxc/*.conf",
         node=node.name,
     )
-    yield pvefleet_step("Then repeat the pre-checks", "pvefleet -H {subject} cluster.preflight")
+    yield pvefleet_step("Then repeat the pre-checks", TaskCall("-H {subject} cluster.preflight"))
 
 
 def shutdown_steps(node: NodeFacts) -> Iterator[NextStep]:
@@ -68,7 +68,7 @@ def shutdown_steps(node: NodeFacts) -> Iterator[NextStep]:
         commands = [f"qm shutdown {vmid}" for vmid in sorted(running.vms)]
         commands += [f"pct shutdown {vmid}" for vmid in sorted(running.containers)]
         yield native_step(f"Shut down the guests on {node.name}", "; ".join(commands), node=node.name)
-        yield pvefleet_step("Then repeat the reset", "pvefleet -H {subject} cluster.reset")
+        yield pvefleet_step("Then repeat the reset", TaskCall("-H {subject} cluster.reset"))
 
 
 def release_steps(node: str, pve_name: str, member: str, vmids: Collection[int]) -> Iterator[NextStep]:
@@ -90,7 +90,7 @@ def release_steps(node: str, pve_name: str, member: str, vmids: Collection[int])
         "to move their disks off it"
     )
     yield manual_step(f"Remove {node} from hosts.toml")
-    yield pvefleet_step("Then check for leftover replication jobs and HA resources", f"{PROGRAM} cluster.check")
+    yield pvefleet_step("Then check for leftover replication jobs and HA resources", TaskCall("cluster.check"))
 
 
 def _save_command(directory: str) -> str:

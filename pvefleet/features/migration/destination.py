@@ -18,8 +18,8 @@ from pvefleet.core.findings.failover import UNREPLICATED_DATA
 from pvefleet.core.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.core.findings.rescue import salvage_command
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.statements import accept_option
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.held import HELD_GUESTS
@@ -301,7 +301,7 @@ def _reasons(
         if not node.ha.resources.is_read:
             yield Doubt(guest.node, "the HA resources", essential=True)
         elif not by_ha and why_left_to_ha(guest, node.ha)[0]:
-            command = f"{PROGRAM} ha.migrate {guest.vmid} {target.name}"
+            command = TaskCall("ha.migrate", guest.vmid, target.name)
             yield Obstacle(f"the guest is an HA resource and must be migrated by HA: {command}")
         if wanted.lock:
             yield Obstacle(f"the guest is locked ({wanted.lock})", Need.LOCK)
@@ -361,7 +361,7 @@ def _storage_change_obstacles(node: Destination, guest: Guest, *, by_ha: bool) -
         )
     if guest.vmid in node.replicated and node.view and any(volume.dataset for volume in volumes):
         job = next(job.id for job in node.view.jobs_of(guest.vmid))
-        command = f"{PROGRAM} replication.delete {job}"
+        command = TaskCall("replication.delete", job)
         yield Obstacle(f"replication needs the same storage on every node; first remove the job: {command}")
 
 
@@ -399,7 +399,7 @@ def _replica_risk_finding(risk: Risk, vmid: int, node: str) -> Finding:
     """Return the finding for a risk that a failover shares. Its last step accepts the risk for a switchover."""
     kind = kind_by_code(risk.code)
     *checks, accept = kind.fix
-    command = f"{PROGRAM} guest.switchover --guests {vmid} --to {node} " + accept_option(f"{risk.code}:{vmid}")
+    command = TaskCall("guest.switchover --guests", vmid, "--to", node).accepting(f"{risk.code}:{vmid}")
     fix = (*checks, pvefleet_step("", command, condition=accept.condition))
     return kind.finding(str(vmid), f"cannot recover guest {vmid}: {risk.why}", fix=fix)
 

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -47,7 +47,7 @@ class DiscardFailback(Procedure[Premise]):
         return f"discard the failback to {self.to}"
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        inventory, status = guest_inventory(facts), suggest(f"{PROGRAM} cluster.status")
+        inventory, status = guest_inventory(facts), suggest(TaskCall("cluster.status"))
         if not owed.recorded_starts(facts).is_read or not inventory.known:
             raise Refused("no node returned the guests with their recorded failovers", hint=status)
         homes, chosen = owed.owed_failbacks(facts), select(parse(self.guests), selector_scope(facts, inventory)).vmids

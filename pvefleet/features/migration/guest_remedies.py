@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping
 
 from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, remark, run_next
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM, with_program_name
+from pvefleet.core.program import with_program_name
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.placement.fit import Fit
 from pvefleet.features.guests.placement.node_fit import can_migrate, can_recover
@@ -41,7 +42,7 @@ def remedies(facts: ClusterFacts, blocked: Mapping[int, Mapping[str, Fit]]) -> I
         elif guest is None:
             remedy: Fix = (
                 manual_step("Restore the configuration file of {guests}, or stop its process"),
-                pvefleet_step("Check the cluster", "pvefleet cluster.status"),
+                pvefleet_step("Check the cluster", TaskCall("cluster.status")),
             )
             labels[remedy].append(f"guest {vmid}")
         else:
@@ -70,14 +71,14 @@ def migration_hint(facts: ClusterFacts, vmid: int, target: str, storage_map: Sto
         fix = fix or next((found.fix for found in migration_obstacles(facts, guest, target, storage_map)), ())
     elif guest:
         fix = next((found.fix for found in volume_obstacles(facts, guest)), ())
-    return tuple(step.map(with_program_name) for step in fix) or run_next(f"{PROGRAM} guest.list")
+    return tuple(step.map(with_program_name) for step in fix) or run_next(TaskCall("guest.list"))
 
 
 def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[Fix]:
     """Yield a remedy for each obstacle on the node that has the fewest."""
     service = build_ha_model(facts).services.get(sid_of(guest))
     if service is not None and service.state == "error":
-        yield (pvefleet_step("Recover {guests} from the HA error state", f"pvefleet ha.recover {guest.vmid}"),)
+        yield (pvefleet_step("Recover {guests} from the HA error state", TaskCall("ha.recover", guest.vmid)),)
     elif fits and all(fit.obstacles for fit in fits.values()):
         target = min(fits, key=lambda node: len(fits[node].obstacles))
         for obstacle in fits[target].obstacles:
@@ -85,7 +86,7 @@ def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) 
     elif service is not None and not resource_accepts_commands(facts, sid=sid_of(guest)).met:
         yield (
             manual_step("Wait until HA has finished starting, stopping or moving {guests}"),
-            pvefleet_step("Show its state", "pvefleet ha.status"),
+            pvefleet_step("Show its state", TaskCall("ha.status")),
         )
     elif service is not None and fits:
         yield _placement_remedy(facts, guest, fits)
@@ -94,7 +95,7 @@ def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) 
     else:
         yield (
             manual_step("Bring another node into service to receive {guests}"),
-            pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+            pvefleet_step("Check the nodes", TaskCall("cluster.status")),
         )
 
 
@@ -103,10 +104,10 @@ def _placement_remedy(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]
     for node, fit in fits.items():
         if fit.may_try and not MoveRequest(MIGRATE, sid_of(guest), node).rejection_reason(facts, {}):
             return (
-                pvefleet_step("Move {guests} to a node that can take it", f"pvefleet ha.migrate {guest.vmid} {node}"),
+                pvefleet_step("Move {guests} to a node that can take it", TaskCall("ha.migrate", guest.vmid, node)),
             )
     unfit = [node for node in fits if not can_recover(facts, guest, node).may_try]
     risk = f", although HA could not recover the guest on {listed(unfit)}" if unfit else ""
     return (
-        pvefleet_step(f"Allow another node in the HA rule or group that holds {{guests}}{risk}", "pvefleet ha.status"),
+        pvefleet_step(f"Allow another node in the HA rule or group that holds {{guests}}{risk}", TaskCall("ha.status")),
     )

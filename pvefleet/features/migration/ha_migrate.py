@@ -9,6 +9,7 @@ from typing import ClassVar
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import MIGRATION_WOULD_FAIL
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -30,7 +31,7 @@ from pvefleet.model.guests.inventory import guest_inventory
 _RELOCATE_FIX = (
     pvefleet_step(
         "Relocate the guest instead, which stops it and starts it on the target",
-        "pvefleet ha.relocate {guest} {to} --plan",
+        TaskCall("ha.relocate {guest} {to} --plan"),
     ),
 )
 

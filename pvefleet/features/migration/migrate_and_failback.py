@@ -18,6 +18,7 @@ from pvefleet.core.findings.failover import REPLICA_OF_UNKNOWN_GUEST, UNREPLICAT
 from pvefleet.core.findings.guest_power import GUEST_IS_LOCKED
 from pvefleet.core.formatting import listed, named
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.lanes import Lane
@@ -303,7 +304,7 @@ class _MigrationProcedure(Procedure[Premise]):
                 yield pvefleet_step(
                     f"replication job {job} stays disabled; when no data of guest {recovery.guest.vmid} on "
                     f"{recovery.source} is needed any more, enable the job",
-                    f"{PROGRAM} replication.enable {job}",
+                    TaskCall("replication.enable", job),
                 )
         for guest in premise.trips:
             if guest.old_volumes and f"move/{guest.vmid}" in outcome.acted:
@@ -317,7 +318,7 @@ class _MigrationProcedure(Procedure[Premise]):
                 vmids = ",".join(str(guest.vmid) for guest in moved if guest.source == source)
                 text = f"migrated guests stay on their new nodes; to move them back to {source}"
                 text += ", add their previous --target-storage to" if self.storage_map.pairs else ""
-                yield pvefleet_step(text, f"{PROGRAM} guest.migrate {vmids} {source}")
+                yield pvefleet_step(text, TaskCall("guest.migrate", vmids, source))
 
     def _plan(self, facts: ClusterFacts) -> MigrationPlan:
         return migration_plan(facts, self.guests, self.to, self.mode, self.accepted)
@@ -507,5 +508,5 @@ class Failback(_MigrationProcedure):
             yield from rescue.advice_after_run(outcome)
         vmids = ",".join(str(guest.vmid) for guest in outcome.premise.trips if f"enable/{guest.job}" in outcome.acted)
         if vmids and outcome.incomplete:
-            repeat = f"{PROGRAM} guest.failback --to {self.to} --guests {vmids}"
+            repeat = TaskCall("guest.failback --to", self.to, "--guests", vmids)
             yield pvefleet_step("to repeat the failback, name its guests", repeat)

@@ -10,6 +10,7 @@ from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decide import why_left_to_ha
 from pvefleet.features.failover.decision import NotMoved
@@ -65,7 +66,7 @@ class MigrationPlan:
             raise Refused(
                 f"cannot migrate guest {guest.vmid}: {guest.why}; "
                 f"to migrate only the other guests, pass --guests {','.join(map(str, sorted(going)))}",
-                hint=suggest(f"{PROGRAM} guest.list"),
+                hint=suggest(TaskCall("guest.list")),
             )
 
 

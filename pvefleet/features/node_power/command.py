@@ -23,7 +23,7 @@ from pvefleet.core.bmc import Bmc, Power, PowerReading
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -183,7 +183,7 @@ def _refuse_if_needed_again(entry: NodeEntry, facts: ClusterFacts, confirmed: st
         raise Refused(
             f"refused, no changes were made: the cluster has changed while the prompt was open, "
             f"and {entry.name} is {'needed for quorum' if needed else 'a quorate member'} now",
-            hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"),
+            hint=pvefleet_step("check the cluster", TaskCall("cluster.status")),
         )
 
 

@@ -26,8 +26,7 @@ from pvefleet.core.findings.removal import MUST_NOT_BOOT_AGAIN
 from pvefleet.core.findings.runs import RUN_UNFINISHED
 from pvefleet.core.formatting import count
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.core.program import PROGRAM
-from pvefleet.core.statements import accept_option
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.journal import run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.reports.runs import RunState
@@ -46,7 +45,7 @@ BLOCKING_CODES = frozenset({MUST_NOT_BOOT_AGAIN.code, RUN_UNFINISHED.code})
 _MAX_CLOCK_SKEW = 300.0
 """Seconds by which the node's clock, which dates its last report, may have been ahead of this host's clock."""
 
-_ACCEPT_COMMAND = f"{PROGRAM} node.power {{subject}} on --accept QUO-W-0003:{{subject}}="
+_POWER_ON = TaskCall("node.power {subject} on")
 
 
 def power_on_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
@@ -73,13 +72,13 @@ def _unknown_run_findings(entry: NodeEntry, known: KnownRuns) -> Iterator[Findin
     unknown = {run for run, effect in effects.items() if effect.is_unknown}
     unknown |= {run for run in known.unparsable if effects.get(run) != RunEffect()}
     if unknown:
-        accept = f"{PROGRAM} node.power {{subject}} on " + accept_option("OUT-W-0002:{subject}")
+        accept = _POWER_ON.accepting("OUT-W-0002:{subject}")
         yield SOURCE_UNREAD.finding(
             entry.name,
             f"a run journal could not be read: the run may have removed {entry.name} or forced quorum without it",
             [f"run {run}: the journal is damaged, or another version of pvefleet wrote it" for run in sorted(unknown)],
             fix=(
-                pvefleet_step("Check the runs with the version that started them", "pvefleet run.list"),
+                pvefleet_step("Check the runs with the version that started them", TaskCall("run.list")),
                 pvefleet_step("", accept, condition="If {subject} was not removed and quorum was not forced"),
             ),
         )
@@ -119,7 +118,7 @@ def _removal_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -
                 pvefleet_step(
                     "unplug the node from the cluster network, power it on at its console, and reset its cluster "
                     "configuration",
-                    "pvefleet -H {subject} cluster.reset",
+                    TaskCall("-H {subject} cluster.reset"),
                     condition="To keep the disk",
                 ),
             ),
@@ -131,7 +130,7 @@ def _removal_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -
             fix=(
                 pvefleet_step(
                     "power it on",
-                    "pvefleet node.power {subject} on --accept CFG-W-0006:{subject}='new installation'",
+                    TaskCall("node.power {subject} on --accept", "CFG-W-0006:{subject}=new installation"),
                     condition="If this installation has never been a member of the cluster",
                 ),
             ),
@@ -157,9 +156,11 @@ def _forced_quorum_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownR
             entry.name,
             f"no node is reachable, so it is unknown whether quorum was forced while {entry.name} was off",
             fix=(
-                pvefleet_step("Find out why the nodes are unreachable", "pvefleet cluster.nodes"),
+                pvefleet_step("Find out why the nodes are unreachable", TaskCall("cluster.nodes")),
                 pvefleet_step(
-                    "", f"{_ACCEPT_COMMAND}'the whole site was off'", condition="If all nodes were powered off together"
+                    "",
+                    _POWER_ON.accepting("QUO-W-0003:{subject}", "the whole site was off"),
+                    condition="If all nodes were powered off together",
                 ),
             ),
         )
@@ -182,7 +183,7 @@ def _forced_quorum_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownR
             manual_step("Disconnect {subject} from the cluster network"),
             pvefleet_step(
                 "Then power it on",
-                f"{_ACCEPT_COMMAND}'its cluster network is unplugged'",
+                _POWER_ON.accepting("QUO-W-0003:{subject}", "its cluster network is unplugged"),
             ),
         ),
     )
@@ -247,13 +248,13 @@ def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Findi
         keep = (pvefleet_step("", disable, condition="To keep the data"),)
         if guest.moved_by_ha:
             keep = (
-                pvefleet_step("", "pvefleet runbook.run lost-node --set node={node}", condition="To keep the data"),
+                pvefleet_step("", TaskCall("runbook.run lost-node --set node={node}"), condition="To keep the data"),
             )
         elif job.disabled:
             keep = (
                 pvefleet_step(
                     "wait about two minutes for the run to fail",
-                    "pvefleet replication.status",
+                    TaskCall("replication.status"),
                     condition="To keep the data",
                 ),
             )
@@ -268,7 +269,7 @@ def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Findi
                 *keep,
                 pvefleet_step(
                     "",
-                    "pvefleet node.power {node} on " + accept_option("FOV-W-0020:{subject}"),
+                    TaskCall("node.power {node} on").accepting("FOV-W-0020:{subject}"),
                     condition="To discard it",
                 ),
             ),
@@ -280,10 +281,10 @@ def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Findi
             f"{name} could not be read: its replication jobs may overwrite unreplicated data on {entry.name}",
             [f"replication jobs to {entry.name}: {', '.join(jobs)}"],
             fix=(
-                pvefleet_step("Find out why {subject} could not be read", "pvefleet cluster.nodes"),
+                pvefleet_step("Find out why {subject} could not be read", TaskCall("cluster.nodes")),
                 pvefleet_step(
                     "",
-                    "pvefleet node.power {node} on " + accept_option("FOV-W-0024:{subject}"),
+                    TaskCall("node.power {node} on").accepting("FOV-W-0024:{subject}"),
                     condition="To continue without this check",
                 ),
             ),

@@ -18,7 +18,7 @@ from pvefleet.core.findings.drain import STORAGE_GOES_DOWN
 from pvefleet.core.findings.evidence import POWER_OFF_LOSES_QUORUM
 from pvefleet.core.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 
 _STYLE = {Power.ON: "good", Power.OFF: "warn", Power.UNKNOWN: "unseen"}
 _RESULT_TEXTS = {
@@ -111,6 +111,6 @@ def _next_steps(report: PowerReport, *, refused: bool) -> Fix:
         )
         return next_step([finding for finding in report.findings if f"{finding.code}:{finding.subject}" in keys])
     if report.outcome is PowerOutcome.ON and any(risk.code == EXPECTED_VOTES_SET_MANUALLY for risk in report.accepted):
-        return run_next(f"{PROGRAM} cluster.compare")
+        return run_next(TaskCall("cluster.compare"))
     task = _NEXT_COMMANDS.get(report.outcome)
-    return run_next(f"{PROGRAM} {task.format(node=report.node)}") if task else ()
+    return run_next(TaskCall(task).map(lambda argument: argument.format(node=report.node))) if task else ()

@@ -10,7 +10,7 @@ from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.jobs import JOB_CANNOT_RUN_NOW
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -99,7 +99,7 @@ class CreateJob(Procedure[CreateJobPremise]):
                 if job.remove_job:
                     raise Refused(f"{message} and is being removed")
                 hint = pvefleet_step(
-                    "replication.update changes the job. Show its state", f"{PROGRAM} replication.status {self.guest}"
+                    "replication.update changes the job. Show its state", TaskCall("replication.status", self.guest)
                 )
                 raise Refused(message, hint=hint)
         pve_name = node_names(facts).in_cluster(self.target)

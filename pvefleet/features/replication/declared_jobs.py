@@ -13,7 +13,7 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import unknown_node_hint
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.replicas.jobs import JobSettings, next_job_id, settings_of
@@ -81,7 +81,7 @@ def diff_declared_jobs(
             taken.add(place.job)
             continue
         if job.remove_job:
-            hint = pvefleet_step("wait until the job is gone", f"{PROGRAM} replication.status")
+            hint = pvefleet_step("wait until the job is gone", TaskCall("replication.status"))
             raise Refused(f"replication job {job.id} is being removed", hint=hint)
         before = settings_of(job, entry.settings.comment)
         after = entry.settings if entry.comments else replace(entry.settings, comment=before.comment)

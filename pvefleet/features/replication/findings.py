@@ -37,6 +37,7 @@ from pvefleet.core.findings.replication import (
 )
 from pvefleet.core.formatting import count, span
 from pvefleet.core.native_errors import without_long_lists
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind, Seen
@@ -60,38 +61,38 @@ _CLOCK_TOLERANCE = 5.0
 _CRITICAL_RPO_FACTOR = 2
 """The multiple of the RPO beyond which an old replica is no longer treated as a mere delay."""
 
-_WRONG_SCHEDULE = (pvefleet_step("Correct the schedule", "pvefleet replication.schedule {subject} '*/15'"),)
+_WRONG_SCHEDULE = (pvefleet_step("Correct the schedule", TaskCall("replication.schedule {subject} */15")),)
 _WRONG_TARGET = (
     remark("A job's target cannot be changed"),
-    pvefleet_step("Remove the job before you create it again", "pvefleet replication.delete {subject} --forget"),
+    pvefleet_step("Remove the job before you create it again", TaskCall("replication.delete {subject} --forget")),
 )
 _TARGET_REMOVED = (
     pvefleet_step(
-        "Remove the job, because {node} has left the cluster", "pvefleet replication.delete {subject} --forget"
+        "Remove the job, because {node} has left the cluster", TaskCall("replication.delete {subject} --forget")
     ),
 )
 _TARGET_OFFLINE = (
     remark("The job cannot run until {node} is back online"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
 )
 _SOURCE_NOT_QUORATE = (
     remark("The job cannot run until its source node is quorate"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
 )
 _SOURCE_UNREAD = (
     remark("The job's source node could not be read"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
 )
 _RUN_IN_PROGRESS = (
     manual_step("Wait for the run that is in progress"),
-    pvefleet_step("Show its log", "pvefleet replication.log --job {subject}"),
+    pvefleet_step("Show its log", TaskCall("replication.log --job {subject}")),
 )
-_RUN_AGAIN = pvefleet_step("Then run the job", "pvefleet replication.run {subject}")
-_RUN_WITH_CHECK = pvefleet_step("Run the job; its plan first checks the volumes on the target", _RUN_AGAIN.command)
-_RETRY = pvefleet_step("run the job again", _RUN_AGAIN.command, condition="If the logged error was temporary")
+_RUN_AGAIN = pvefleet_step("Then run the job", TaskCall("replication.run {subject}"))
+_RUN_WITH_CHECK = replace(_RUN_AGAIN, text="Run the job; its plan first checks the volumes on the target")
+_RETRY = replace(_RUN_AGAIN, text="run the job again", condition="If the logged error was temporary")
 _KEEP_DISABLED = (
     manual_step("Keep the job disabled until {node} is back, because {node} may have unreplicated data"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
 )
 
 
@@ -155,7 +156,7 @@ def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
             fix: Fix = _WRONG_TARGET if wrong_target else _WRONG_SCHEDULE
             yield JOB_CAN_NEVER_RUN.finding(job.id, message, [_config_line(job)], fix=fix)
         if job.source is None:
-            fix = () if node else (pvefleet_step("Find out which node the guest is on", "pvefleet guest.list"),)
+            fix = () if node else (pvefleet_step("Find out which node the guest is on", TaskCall("guest.list")),)
             message = f"replication job {job.id} has no source node in replication.cfg"
             yield JOB_WITHOUT_SOURCE.finding(
                 job.id, message, [_config_line(job)], fix=fix, node=node or "", name=node or ""

@@ -11,7 +11,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.jobs import JOB_SCHEDULE
 from pvefleet.core.findings.replication import SCHEDULE_MISLEADING
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.replication.schedule import Schedule
 from pvefleet.features.replication.schedule_description import describe_schedule, schedule_pitfalls, suggest_correction
 from pvefleet.features.replication.schedule_parser import ScheduleError, parse
@@ -33,7 +33,7 @@ def validate_schedule(text: str, *, now: int) -> str:
     """Return the calendar event to store in a job. Raise UsageError if it is invalid or has no future runs."""
     schedule = read_schedule(text)
     if schedule.next_after(now, UTC) is None:
-        hint = pvefleet_step("test a schedule", f"{PROGRAM} replication.explain-schedule SCHEDULE")
+        hint = pvefleet_step("test a schedule", TaskCall("replication.explain-schedule SCHEDULE"))
         raise UsageError(f"the schedule {schedule.text!r} has no future runs", hint=hint)
     return schedule.text
 

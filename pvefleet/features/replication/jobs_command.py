@@ -13,7 +13,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import node_key
 from pvefleet.core.node_name import unknown_node_hint
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.replicas.jobs import JobSettings
 from pvefleet.features.guests.selector import parse
 from pvefleet.features.replication.apply import ApplyJobs
@@ -51,7 +51,7 @@ class _CopiesFile:
 def create(fleet: Fleet, guest: str, target: str, *, schedule: str, rate: str, comment: str) -> CreateJob:
     """Return the procedure that creates a job."""
     if not guest.isdecimal():
-        raise UsageError(f"{guest!r} is not a VMID", hint=pvefleet_step("list the guests", f"{PROGRAM} guest.list"))
+        raise UsageError(f"{guest!r} is not a VMID", hint=pvefleet_step("list the guests", TaskCall("guest.list")))
     settings = JobSettings(
         _parse_schedule(fleet, schedule or DEFAULT_SCHEDULE), _parse_rate(rate or NO_RATE), _parse_comment(comment)
     )

@@ -128,7 +128,12 @@ def _scheduler_findings(facts: ClusterFacts, place: JobPlace) -> Iterator[Findin
     """Yield a finding if the scheduler is known to be stopped. ``pvesr schedule-now`` would succeed without effect."""
     if _SCHEDULER in facts.node(place.owner)[UNIT_JOURNALS].or_else(()):
         message = f"replication job {place.job} cannot run: {_SCHEDULER} is not running on {place.owner}"
-        start = native_step(f"Start the scheduler on {place.owner}", f"systemctl start {_SCHEDULER}", node=place.owner)
+        start = native_step(
+            f"Start the scheduler on {place.owner}",
+            f"systemctl start {_SCHEDULER}",
+            node=place.owner,
+            effect="starts a unit",
+        )
         yield JOB_CANNOT_RUN_NOW.finding(place.job, message, fix=(start,))
 
 

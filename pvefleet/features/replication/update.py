@@ -11,7 +11,7 @@ from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -180,7 +180,7 @@ class DisableJob(Procedure[DisableJobsPremise]):
             yield remark("The replicas are not updated until you enable each job again with replication.enable")
         elif outcome.applied:
             text = "The replica is not updated until you enable the job again"
-            yield pvefleet_step(text, f"{PROGRAM} replication.enable {self._job_ids[0]}")
+            yield pvefleet_step(text, TaskCall("replication.enable", self._job_ids[0]))
 
     def lanes(self, premise: DisableJobsPremise) -> Iterator[Lane]:
         """Yield one lane for the jobs that are still enabled, because each step locks replication.cfg."""
@@ -220,7 +220,7 @@ class EnableJob(_ChangeJob):
             owner = replication_view(outcome.observe(rescue.READS)).owners.get(place.owner)
             state = owner.states.get(place.key) if owner and owner.states else None
             if owner and state and state.fail_count and place.target in (owner.members or ()):
-                yield suggest(f"{PROGRAM} replication.run {self.job}")
+                yield suggest(TaskCall("replication.run", self.job))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what the next run would or might overwrite on the target, and whether the replica fits there."""

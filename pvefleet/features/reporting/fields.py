@@ -158,7 +158,7 @@ def _exit_code(findings: tuple[Finding, ...], nodes_read: int, unparsable: bool)
 def _copies_corosync_files(finding: Finding) -> bool:
     """Check that the fix copies a file from another node. The reference copy and the SSH keys are in /etc/pve."""
     return finding.code in (AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER) or any(
-        step.task == "cluster.refresh-node" or "scp " in step.command for step in finding.advice
+        step.task == "cluster.refresh-node" or step.effect == "copies from a node" for step in finding.advice
     )
 
 

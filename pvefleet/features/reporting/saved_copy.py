@@ -7,7 +7,7 @@ from shlex import quote
 
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import UNKNOWN_HOST, ClusterFacts
 
 
@@ -19,7 +19,7 @@ def for_saved_copy(facts: ClusterFacts, finding: Finding) -> Finding:
     needs_nodes = any(step.task and "--offline" not in step.arguments for step in steps)
     if needs_nodes and not facts.saved_copy.has_inventory:
         address = "ADDRESS" if facts.here == UNKNOWN_HOST else quote(facts.here)
-        discover = pvefleet_step("First create hosts.toml", f"{PROGRAM} cluster.discover {address}")
+        discover = pvefleet_step("First create hosts.toml", TaskCall("cluster.discover", address))
         steps = [discover, *(step for step in steps if step != discover)]
     return finding.with_advice(tuple(steps))
 
@@ -28,4 +28,4 @@ def _on_copy(step: NextStep, path: str) -> NextStep:
     if step.task != "runbook.drill" or "--offline" in step.arguments:
         return step
     text = "Then renew the copy, and repeat the drill"
-    return replace(step, text=text, command=f"{step.command} --offline {quote(path)}")
+    return replace(step, text=text).map_call(lambda call: call.plus("--offline", path))

@@ -8,14 +8,13 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
-from shlex import quote
 
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.formatting import selector_for
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.guests.ownership import reported_guests
 
@@ -37,7 +36,7 @@ def _with_failure(facts: ClusterFacts, finding: Finding) -> Finding:
         return replace(finding, failure=None)
     kind = finding.failure.kind
     parts = re.split("[/:,]", finding.subject)
-    name, places = "", {*parts, dict(finding.placeholders).get("node", "")}
+    name, places = "", {*parts, *dict(finding.placeholders).get("node", ())}
     if kind is ObjectKind.VM:
         guests = reported_guests(facts).or_else({})
         if vmid := next((vmid for vmid in guests if str(vmid) in parts), None):
@@ -78,7 +77,7 @@ def _merged(group: Sequence[Finding]) -> Finding:
         failure=replace(first.failure, uses=(*first.failure.uses, *uses)),
     )
     if vmids := [int(failure.name) for failure in failures if failure.kind in _GUESTS and failure is not first.failure]:
-        start = pvefleet_step("Also start the other guests", f"{PROGRAM} guest.start {selector_for(vmids)}")
+        start = pvefleet_step("Also start the other guests", TaskCall("guest.start", selector_for(vmids)))
         return merged.with_advice((*merged.advice, start))
     return merged
 
@@ -89,7 +88,10 @@ def _with_more_than_a_repetition(finding: Finding) -> Finding:
         return finding
     first = finding.advice[0] if finding.advice else None
     # A prerequisite or a cause that explains the whole cluster's state has replaced the fix in the meantime.
-    if not (kind_by_code(finding.code).has_generic_fix(finding) or (first and first.command.startswith("systemctl "))):
+    if not (
+        kind_by_code(finding.code).has_generic_fix(finding)
+        or (first and first.effect in ("starts a unit", "restarts a unit"))
+    ):
         return finding
     return finding.with_advice((*_investigation(failure), _REPAIR, *finding.advice))
 
@@ -107,7 +109,7 @@ def _investigation(failure: Failure) -> Fix:
     from pvefleet.features.changes.probes import probes
 
     node = failure.nodes[0]
-    changes = pvefleet_step(f"Show what has changed on {node}", f"{PROGRAM} cluster.changes {quote(node)}")
+    changes = pvefleet_step(f"Show what has changed on {node}", TaskCall("cluster.changes", node))
     if failure.kind is ObjectKind.CONTAINER and not failure.reason:
         return (*(probe.step for probe in probes(failure)), changes)
     return (changes,)

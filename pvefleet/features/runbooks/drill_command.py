@@ -14,7 +14,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import Policy, node_key
 from pvefleet.core.node_name import unknown_node_hint
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.trials import RESTORE_TESTS
@@ -99,7 +99,7 @@ def _require_standby(fleet: Fleet, site: str) -> None:
         raise UsageError(message, hint="to read the lost cluster's guests from a file, use --config-backup PATH")
     if site == fleet.cluster:
         standby = next(iter((*_standbys(fleet), *fleet.other_cluster_names)), "")
-        step = pvefleet_step("run it there", f"{PROGRAM} -H @{standby} runbook.drill --lost {site}")
+        step = pvefleet_step("run it there", TaskCall("-H", f"@{standby}", "runbook.drill", "--lost", site))
         hint = step if standby else "add the standby to hosts.toml as another cluster, and select it with -H @NAME"
         raise UsageError(f"the command acts on {site} itself, but the drill for its loss runs on a standby", hint=hint)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings import guest_restore, standby
 from pvefleet.core.findings.drill import REPEAT_DRILL
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.replicas.coverage import replica_target
 from pvefleet.features.runbooks.drill_report import DrillMethod
 from pvefleet.model.replicas.jobs import ReplicationView
@@ -31,9 +32,9 @@ BLOCKER_FIXES: dict[DrillMethod, Fix] = {
 
 # In the fixes for a lost site, {here} is the standby and {site} is the other cluster. {arguments} repeat the drill, and
 # {source} are the corresponding arguments of guest.restore.
-_REPEAT = pvefleet_step("Then repeat the drill", "pvefleet -H @{here} runbook.drill {arguments}")
-_CHECK_BACKUPS = pvefleet_step("Check the backups on the standby", "pvefleet -H @{here} guest.backups {subject}")
-CHECK_STANDBY = (pvefleet_step("Check the standby", "pvefleet -H @{here} cluster.check"),)
+_REPEAT = pvefleet_step("Then repeat the drill", TaskCall("-H @{here} runbook.drill {arguments}"))
+_CHECK_BACKUPS = pvefleet_step("Check the backups on the standby", TaskCall("-H @{here} guest.backups {subject}"))
+CHECK_STANDBY = (pvefleet_step("Check the standby", TaskCall("-H @{here} cluster.check")),)
 COPY_BACKUPS = (
     manual_step("Check that a backup job of {site} includes the guest, and that its backups reach storage {storage}"),
     _CHECK_BACKUPS,
@@ -53,11 +54,11 @@ PROVIDE_GUEST_LIST = (
 )
 REPEAT_TEST = (
     manual_step("Correct the cause or make a new backup"),
-    pvefleet_step("Then repeat the test", "pvefleet -H @{here} guest.restore {subject} {source} --test"),
+    pvefleet_step("Then repeat the test", TaskCall("-H @{here} guest.restore {subject} {source} --test")),
 )
 SHOW_RESTORE_PLAN = (
     pvefleet_step(
-        "Show what the restore needs", "pvefleet -H @{here} guest.restore {subject} {source} --start none --plan"
+        "Show what the restore needs", TaskCall("-H @{here} guest.restore {subject} {source} --start none --plan")
     ),
 )
 _ADD_SPACE = (manual_step("Free or add space on {here}, or choose another storage with --map-storage"), _REPEAT)
@@ -68,7 +69,7 @@ RESTORE_FIXES: dict[str, Fix] = {
     standby.MAPPING_MISSING: (),
     standby.VMID_COLLISION: (
         manual_step("Give one of the two guests another VMID, or plan to restore this guest separately with --as"),
-        pvefleet_step("Show the guests of the standby", "pvefleet -H @{here} guest.list"),
+        pvefleet_step("Show the guests of the standby", TaskCall("-H @{here} guest.list")),
     ),
     guest_restore.BACKUP_OF_OTHER_GUEST: COPY_BACKUPS,
     guest_restore.TARGET_STORAGE_FULL: _ADD_SPACE,
@@ -99,7 +100,7 @@ def replication_fix(view: ReplicationView, vmid: int, reachable_node: str) -> tu
         return (
             (
                 remark("The guest has a replication job, but no replica that it could start from"),
-                pvefleet_step("Find the cause", "pvefleet replication.status {subject}"),
+                pvefleet_step("Find the cause", TaskCall("replication.status {subject}")),
             )
         ), reachable_node
     if target := replica_target(view, vmid, volumes):

@@ -12,8 +12,8 @@ from parsers.storage_cfg import Storage
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import count
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.storage.types import is_local_zfs, is_shared
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.guests.guest import Guest, GuestState
@@ -54,7 +54,7 @@ def model_lab(facts: ClusterFacts) -> LabModel:
     record, replication = newest_corosync_conf(facts), replication_view(facts)
     if record is None or not replication.storages.is_read:
         message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
-        raise Refused(message, hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"))
+        raise Refused(message, hint=pvefleet_step("check the cluster", TaskCall("cluster.status")))
     names = node_names(facts)
     pve_names = {peer.name: names.in_cluster(peer.name) for peer in membership(facts).peers}
     first, links = (

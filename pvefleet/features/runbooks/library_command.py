@@ -14,7 +14,7 @@ from pathlib import Path
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.runbooks import grammar
 from pvefleet.features.runbooks.runbook import Runbook, RunbookError
 from pvefleet.features.runbooks.translation import apply_translation
@@ -90,7 +90,7 @@ def _refuse_planted(file: Path) -> None:
                 raise UsageError(
                     f"{file} is not trusted: {path} belongs to another user and is in a world-writable directory",
                     hint=pvefleet_step(
-                        "remove the file, or review it and specify its path", f"{PROGRAM} runbook.show {file}"
+                        "remove the file, or review it and specify its path", TaskCall("runbook.show", file)
                     ),
                 )
 
@@ -123,7 +123,7 @@ def named(environment: Environment, name: str) -> dict[str, RunbookFile]:
     runbooks = library(environment)
     if name not in runbooks:
         near = [candidate for candidate in runbooks if name in candidate][:1] or get_close_matches(name, runbooks, 1)
-        hint = f"did you mean {near[0]}?" if near else pvefleet_step("list the runbooks", f"{PROGRAM} runbook.list")
+        hint = f"did you mean {near[0]}?" if near else pvefleet_step("list the runbooks", TaskCall("runbook.list"))
         raise UsageError(f"unknown runbook {name}", hint=hint)
     return runbooks[name]
 

@@ -171,7 +171,7 @@ def show_runbook(
     """Return the runbook *name*, filled in for this cluster."""
     context = replace(load_runbook_context(fleet, name, settings, language), accept=accept)
     report = context.report(context.resolve_parameters(SourceUnread), SourceUnread)
-    return replace(report, next_command=report.next_command.replace(f" {context.runbook.name}", f" {name}", 1))
+    return report.for_path(name)
 
 
 def printable_runbook(

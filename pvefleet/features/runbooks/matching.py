@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -10,7 +9,7 @@ from typing import Any, NamedTuple
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.links import LINK_FLAPPED, RETRANSMITS
 from pvefleet.core.findings.standby import STANDBY_CAN_TAKE_OVER
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.runbooks.filled import Setting
 from pvefleet.features.runbooks.filling import applies_to_cluster
 from pvefleet.features.runbooks.parameters import ResolvedParameters, resolve_parameters
@@ -77,12 +76,11 @@ def _suggested_command(runbook: Runbook, templates: Templates, findings: Sequenc
     for finding in findings:
         if finding.code == STANDBY_CAN_TAKE_OVER and finding.subject == here:
             # The other parameters can be resolved only on the standby.
-            standby = dict(finding.placeholders)["standby"]
-            arguments = ("-H", f"@{standby}", "runbook.run", runbook.name, "--set", f"{site.name}={here}")
-            return f"{PROGRAM} {shlex.join(arguments)}"
+            (standby,) = dict(finding.placeholders)["standby"]
+            return TaskCall("runbook.run", runbook.name, "--set", f"{site.name}={here}").on(f"@{standby}")
     # The named values would read the other cluster's backups.
     command = run_command_line(runbook, resolve_parameters(replace(runbook, values=()), templates, {}, findings))
-    return f"{PROGRAM} -H {shlex.quote(f'@{here}')}{command.removeprefix(PROGRAM)}"
+    return command.on(f"@{here}")
 
 
 def _consequence_positions(
@@ -112,7 +110,7 @@ def _nodes_by_subject(values: Mapping[str, Any]) -> Mapping[str, set[str]]:
 
 def run_command_line(
     runbook: Runbook, resolved: ResolvedParameters, given: Iterable[str] = (), accept: Iterable[str] = ()
-) -> str:
+) -> TaskCall:
     """Return the command that runs the runbook.
 
     The command sets the parameters that are *given*, that come from findings, or that have no value yet.
@@ -130,4 +128,4 @@ def run_command_line(
         for part in ("--set", assignment(setting))
     )
     accepts = (part for risk in accept for part in ("--accept", risk))
-    return f"{PROGRAM} runbook.run {shlex.join((runbook.name, *set_options, *accepts))}"
+    return TaskCall("runbook.run", *(runbook.name, *set_options, *accepts))

@@ -12,7 +12,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_name import same_host, unknown_node_hint
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.runbooks.filled import Setting
 from pvefleet.features.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook
 from pvefleet.features.runbooks.site_values import SiteValue
@@ -141,12 +141,12 @@ def _converter(parameter: Parameter, values: Mapping[str, Any]) -> Callable[[str
 def _invalid_value_error(parameter: Parameter, text: str, values: Mapping[str, Any]) -> UsageError:
     if parameter.kind is ParameterKind.NETWORK_STORAGE:
         message = f"--set {parameter.name}={text}: {text} is not a network share, so this runbook does not apply"
-        return UsageError(message, hint=pvefleet_step("check the storages", f"{PROGRAM} cluster.check --only STO"))
+        return UsageError(message, hint=pvefleet_step("check the storages", TaskCall("cluster.check --only STO")))
     if parameter.kind is ParameterKind.RESTORABLE_GUEST:
         message = f"--set {parameter.name}={text}: found neither a guest with this VMID nor a backup of one"
         return UsageError(
             message,
-            hint=pvefleet_step("check that the backup storage is online", f"{PROGRAM} cluster.check --only STO"),
+            hint=pvefleet_step("check that the backup storage is online", TaskCall("cluster.check --only STO")),
         )
     if parameter.kind is ParameterKind.SITE and text == values["cluster"]:
         message = f"--set {parameter.name}={text}: the runbook must run on the standby, not on {text} itself"

@@ -21,7 +21,7 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.ha import GROUPS_NOT_MIGRATED
 from pvefleet.core.findings.links import LINK_HIGH_LATENCY
 from pvefleet.core.findings.replication import REPLICATION_FAILED, REPLICATION_KEEPS_FAILING
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.reports.runs import RunReport, RunState
@@ -63,7 +63,7 @@ def rehearse_runbook(fleet: Fleet, commands: ChildCommands, name: str, settings:
     """Rehearse a runbook. The cluster is only read."""
     file = in_language(named(fleet.environment, name), ENGLISH)
     if file.read().site_parameter:
-        test = pvefleet_step("test the restores on the standby", f"{PROGRAM} guest.restore @all --from CLUSTER --test")
+        test = pvefleet_step("test the restores on the standby", TaskCall("guest.restore @all --from CLUSTER --test"))
         raise Refused(f"cannot rehearse {file.name}: it involves two clusters, but the lab models one", hint=test)
     if not sys.platform.startswith("linux"):
         raise Refused("a rehearsal requires Linux namespaces, which this system does not have. Run it in a Linux VM")

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.core.report import ClusterReport
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.runbooks.filled import FilledRunbook
 
 
@@ -84,6 +85,13 @@ class RunbookReport:
     brief: bool = False
     exit_code: ExitCode = ExitCode.OK
     file: str = ""
+
+    def for_path(self, path: str) -> RunbookReport:
+        """Return the report with *path* in its next command, because the bare name may select another runbook."""
+        if not isinstance(self.next_command, TaskCall):
+            return self
+        name = self.runbook.name
+        return replace(self, next_command=self.next_command.map(lambda word: path if word == name else word))
 
 
 @dataclass(frozen=True, slots=True)

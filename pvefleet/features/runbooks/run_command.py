@@ -16,7 +16,7 @@ from pvefleet.cli.registry import view_of
 from pvefleet.cli.views.present import present_plan
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import FORMAT, REBUILDS, RUNBOOK, TAKEN, Header, last_epoch, taken_by
@@ -49,8 +49,7 @@ def run_runbook(
     context = replace(load_runbook_context(fleet, name, settings, language), accept=options.accept)
     report = start_run(fleet, commands, context, options)
     if isinstance(report, RunbookReport):
-        # If *name* is a path, the bare name may select another runbook.
-        return replace(report, next_command=report.next_command.replace(f" {context.runbook.name}", f" {name}", 1))
+        return report.for_path(name)
     return report
 
 
@@ -117,7 +116,7 @@ def start_run(
 
 
 def _refused(reason: str) -> Refused:
-    hint = pvefleet_step("list the runbooks that match the current faults", f"{PROGRAM} runbook.list")
+    hint = pvefleet_step("list the runbooks that match the current faults", TaskCall("runbook.list"))
     return Refused(f"refused, no changes were made: {reason}", hint=hint)
 
 
@@ -127,7 +126,7 @@ def resume(
     """Resume a run using only its journal. A ``--confirm`` text also counts as consent to resume."""
     if commands is None:
         text = "resume the run from a workstation, or with the agent on this node"
-        hint = pvefleet_step(text, f"pvefleet run.resume {run.header.id}")
+        hint = pvefleet_step(text, TaskCall("run.resume", run.header.id))
         raise UsageError("cannot resume a runbook without access to the other nodes", hint=hint)
     if not (options.yes or options.confirm):
         _ask_consent(fleet, run, "Resume", yes=False)
@@ -143,10 +142,10 @@ def close(fleet: Fleet, known: KnownRuns, run: KnownRun, options: ChangeOptions)
     logbook.note("", RunState.CLEANED, f"by {logbook.context.owner}")
     report = run_report(KnownRun(run.header, tuple(logbook.entries)))
     review = pvefleet_step(
-        "Changes and settings of the completed steps remain in place. To review them", f"{PROGRAM} cluster.status"
+        "Changes and settings of the completed steps remain in place. To review them", TaskCall("cluster.status")
     )
     still_open = [
-        pvefleet_step(f"The run of {child.header.procedure} is still open", f"{PROGRAM} run.show {child.header.id}")
+        pvefleet_step(f"The run of {child.header.procedure} is still open", TaskCall("run.show", child.header.id))
         for child in runs_of_commands(run.header, known.runs)
         if not child.closed
     ]
@@ -184,7 +183,7 @@ def _execute(
     except KeyboardInterrupt as error:
         with suppress(PvefleetError, KeyboardInterrupt):
             logbook.note("", RunState.PAUSED, "interrupted")
-        hint = pvefleet_step("resume the run", f"{PROGRAM} run.resume {header.id}")
+        hint = pvefleet_step("resume the run", TaskCall("run.resume", header.id))
         raise Interrupted(f"run {header.id} was interrupted", hint=hint) from error
     report = run_report(
         KnownRun(header, tuple(logbook.entries)),
@@ -203,7 +202,7 @@ def _usable_without_terminal(report: RunReport) -> RunReport:
     if report.state is RunState.DONE:
         return report
     advice = tuple(
-        replace(step, command=f"{step.command} --yes") if step.task in ("run.resume", "run.clean") else step
+        step.map_call(lambda call: call.plus("--yes")) if step.task in ("run.resume", "run.clean") else step
         for step in report.advice
     )
     return replace(report, advice=advice, next_command=advice[-1].command)

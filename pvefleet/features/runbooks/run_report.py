@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from pvefleet.core.advice import NextStep, hint_steps, pvefleet_step, remark, run_next, suggest
 from pvefleet.core.command_ids import command_id, is_run_of_command
 from pvefleet.core.errors import NotUnderstood
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import Entry, Header
 from pvefleet.engine.journal import run_state as state
@@ -119,10 +118,10 @@ def _next_steps(
 ) -> Iterator[NextStep]:
     """Yield the options for continuing from the current step. The last option is safe to run without a decision."""
 
-    def resume(text: str = "") -> str:
-        return f"{PROGRAM} run.resume {run}" + (f" --confirm {shlex.quote(text)}" if text else "")
+    def resume(text: str = "") -> TaskCall:
+        return TaskCall("run.resume", run, *(("--confirm", text) if text else ()))
 
-    close = f"{PROGRAM} run.clean --run {run}"
+    close = TaskCall("run.clean --run", run)
     if current and current[1].phase == Phase.REFUSED and is_premise_lost(current[1].why):
         yield pvefleet_step("", resume(), condition="Only if that condition is met again")
         yield pvefleet_step(
@@ -148,14 +147,14 @@ def _next_steps(
         yield pvefleet_step("", resume(), condition="To see the current plan")
     elif shown.phase == Phase.REFUSED and blocking_run:
         yield pvefleet_step("", resume(), condition=f"When run {blocking_run} is closed")
-        yield pvefleet_step("That run holds the lease. Finish it first", f"{PROGRAM} run.show {blocking_run}")
+        yield pvefleet_step("That run holds the lease. Finish it first", TaskCall("run.show", blocking_run))
     elif shown.phase in (Phase.REFUSED, Phase.STUCK):
         yield from hint_steps(strip_markup(step.otherwise))
         yield pvefleet_step("", resume(f"{step.id} done"), condition=f"If you have completed step {step.id} manually")
         has_commands = shown.phase == Phase.STUCK and bool(step.pvefleet or step.native) and not step.human
         if has_commands and seconds_since_same_failure(step.id, entries) is not None:
             yield pvefleet_step("", resume(), condition="After you have fixed the cause")
-            yield pvefleet_step(f"Step {step.id} has failed again. Show what has changed", f"{PROGRAM} cluster.changes")
+            yield pvefleet_step(f"Step {step.id} has failed again. Show what has changed", TaskCall("cluster.changes"))
         else:
             yield suggest(resume())
     else:

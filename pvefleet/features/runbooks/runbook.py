@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from pvefleet.core.advice import Hint, pvefleet_step
 from pvefleet.core.errors import UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 
 DEFAULT_STEP_TIMEOUT = 120.0
 """The default timeout in seconds for each native command of a step, and for the step's ``after`` conditions."""
@@ -18,7 +18,7 @@ class RunbookError(UsageError):
 
     def __init__(self, file: str, line: int, what: str, *, hint: Hint = ()) -> None:
         hint = hint or pvefleet_step(
-            "", f"{PROGRAM} --help runbook.lint", condition="for a summary of the runbook syntax"
+            "", TaskCall("--help runbook.lint"), condition="for a summary of the runbook syntax"
         )
         super().__init__(f"{file}: line {line}: {what}", hint=hint)
         self.file, self.line, self.what = file, line, what

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Sequence
 
 from rich.console import Console
@@ -16,7 +15,7 @@ from pvefleet.cli.views.run import FAILED, phase_label
 from pvefleet.cli.views.translation import _, translator
 from pvefleet.core.advice import run_next
 from pvefleet.core.formatting import count, duration
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.runbooks.filled import Condition, FilledStep
 from pvefleet.features.runbooks.plain_text import spans, strip_markup, table_cells
 from pvefleet.features.runbooks.report import LintReport, RehearsalReport, RunbookListReport, RunbookReport
@@ -56,7 +55,7 @@ def highlighted(text: str, style: str = "") -> Text:
 
 def command_line(arguments: Sequence[str]) -> str:
     """Return a pvefleet command line as the operator would type it."""
-    return f"{PROGRAM} {shlex.join(arguments)}"
+    return TaskCall("", *arguments)
 
 
 def _print_prose(prose: Sequence[str], prefix: str, console: Console) -> None:

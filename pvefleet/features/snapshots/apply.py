@@ -21,7 +21,7 @@ from pvefleet.core.findings.snapshots import (
     SNAPSHOT_IN_USE,
     STORAGE_NEARLY_FULL,
 )
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -138,7 +138,7 @@ class ApplySnapshots(Procedure[Premise]):
         for step in outcome.stuck[:1] if outcome.failed else ():
             match step.split("/"):
                 case ["delete", vmid, name]:
-                    yield suggest(f"{PROGRAM} snapshot.delete {vmid} {name}")
+                    yield suggest(TaskCall("snapshot.delete", vmid, name))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest: first the new snapshot, then the deletions."""

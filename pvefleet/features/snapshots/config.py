@@ -9,7 +9,7 @@ from parsers.guest_conf import Options
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import SourceUnread, UsageError
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.selection import require_guest_list, select_single_guest
 from pvefleet.features.reporting.fields import cluster_name
@@ -35,12 +35,12 @@ def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool
     header = cluster_name(facts), guest.vmid, guest.node, name
     if guest.conf and name == CURRENT and snapshot is None:
         if diff:
-            raise UsageError("--diff requires a snapshot name", hint=suggest(f"{PROGRAM} snapshot.list {guest.vmid}"))
+            raise UsageError("--diff requires a snapshot name", hint=suggest(TaskCall("snapshot.list", guest.vmid)))
         return SnapshotConfigReport(*header, _shown(sorted(guest.conf.options)), None, facts.taken_at)
     if guest.conf is None or snapshot is None:
         reason = "the configuration could not be read" if guest.conf is None else f"there is no snapshot named {name}"
         raise UsageError(
-            f"guest {guest.vmid}: {reason}", hint=pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list")
+            f"guest {guest.vmid}: {reason}", hint=pvefleet_step("list the snapshots", TaskCall("snapshot.list"))
         )
     saved_settings = restored_options(snapshot.options)
     changes = tuple(diff_options(restored_options(guest.conf.options), saved_settings)) if diff else None

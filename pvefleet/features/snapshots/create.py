@@ -12,7 +12,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.snapshots import SNAPSHOT_NAME_TAKEN_ON_DISK, SNAPSHOTS_UNSUPPORTED
 from pvefleet.core.formatting import named, selector_for
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
@@ -153,7 +153,7 @@ class CreateSnapshots(Procedure[Premise]):
         guests = self.select_guests(facts).guests
         if not guests:
             require_guest_list(facts)
-            hint = pvefleet_step("list the guests", f"{PROGRAM} guest.list")
+            hint = pvefleet_step("list the guests", TaskCall("guest.list"))
             raise Refused("cannot take a snapshot of any of the selected guests", hint=hint)
         return self.premise_of(facts, guests)
 
@@ -245,12 +245,12 @@ def _incomplete_snapshot_advice(outcome: Outcome[Premise]) -> Iterator[NextStep]
     if vmids := snapshot_guests.incomplete_namesakes(
         (guest for guest in guests if guest.vmid in refused), premise.name
     ):
-        yield suggest(f"{PROGRAM} snapshot.delete {selector_for(vmids)} {premise.name}")
+        yield suggest(TaskCall("snapshot.delete", selector_for(vmids), premise.name))
 
 
 def undo_advice(premise: Premise, outcome: Outcome[Any]) -> Iterator[NextStep]:
     """Yield how to delete the snapshots that an undo has left."""
     vmids = ",".join(str(place.vmid) for place in premise.guests if f"create/{place.vmid}" in outcome.acted)
     if vmids and outcome.undone:
-        delete = f"{PROGRAM} snapshot.delete {vmids} {premise.name}"
+        delete = TaskCall("snapshot.delete", vmids, premise.name)
         yield pvefleet_step("the snapshots that were taken remain; to remove them", delete)

@@ -17,7 +17,7 @@ from pvefleet.core.findings.snapshots import (
     SNAPSHOTS_UNKNOWN,
 )
 from pvefleet.core.formatting import count, listed, named
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.lanes import Lane
@@ -256,7 +256,7 @@ class DeleteSnapshots(_Deletion):
                 hint=suggest(self.traits.status_command),
             )
         if not premise.going:
-            hint = pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list")
+            hint = pvefleet_step("list the snapshots", TaskCall("snapshot.list"))
             raise Refused(f"none of the selected guests has a snapshot named {self.snapshot}", hint=hint)
         return premise
 
@@ -489,7 +489,7 @@ def _forced_deletion_repair(facts: ClusterFacts, *, place: PlacedGuest, name: st
     task = detached.task_on(facts, node=place.node, task=place.task)
     if task is not None and _MISSING_ON_DISK in task.failure:
         note = f"Delete the rest of snapshot {name} of {place.label}"
-        yield pvefleet_step(note, f"{PROGRAM} snapshot.delete {place.vmid} {name}")
+        yield pvefleet_step(note, TaskCall("snapshot.delete", place.vmid, name))
 
 
 @lru_cache(maxsize=64)

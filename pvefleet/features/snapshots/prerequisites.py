@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_step
 from pvefleet.core.storage.operations import can_snapshot, is_volume_chain
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS, pinned_version
 from pvefleet.features.guests.placement.fit import Need, Obstacle
@@ -173,7 +174,7 @@ def _tpm_obstacle(facts: ClusterFacts, guest: Guest, newest: GuestSnapshot) -> O
 
 
 def _shut_down(guest: Guest) -> NextStep:
-    return pvefleet_step(f"Shut down VM {guest.vmid} first", f"pvefleet guest.shutdown {guest.vmid}")
+    return pvefleet_step(f"Shut down VM {guest.vmid} first", TaskCall("guest.shutdown", guest.vmid))
 
 
 @cached_per_facts

@@ -18,7 +18,7 @@ from pvefleet.core.findings.snapshots import (
     HA_RESOURCES_UNKNOWN,
 )
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED, UNLIMITED, Command
 from pvefleet.engine.lanes import Lane
@@ -249,7 +249,7 @@ class RollbackGuest(Procedure[Premise]):
         if outcome.is_open:
             yield suggest(outcome.resume_command)
         elif outcome.done and outcome.premise.stays_stopped:
-            yield suggest(f"{PROGRAM} guest.start {outcome.premise.place.vmid}")
+            yield suggest(TaskCall("guest.start", outcome.premise.place.vmid))
 
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
         return (premise.place.vmid,)
@@ -305,7 +305,7 @@ class RollbackGuest(Procedure[Premise]):
                 remark(
                     f"Do not start {place.label} until a rollback has succeeded, because its disks may be inconsistent"
                 ),
-                suggest(f"{PROGRAM} snapshot.rollback {vmid} {self.snapshot}{' --start' if self.start else ''}"),
+                suggest(TaskCall("snapshot.rollback", vmid, self.snapshot, *(["--start"] if self.start else []))),
             ),
         )
 

@@ -22,9 +22,9 @@ from pvefleet.core.findings.snapshots import (
     UNMANAGED_SNAPSHOTS_BLOCK,
 )
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.storage.operations import rolls_back_only_to_newest
 from pvefleet.core.storage.types import is_local_zfs
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.replicas.snapshot_disks import (
     REPLICATION_PREFIX,
@@ -69,7 +69,7 @@ def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
         message = f"guest {guest.vmid} has no snapshot named {name}"
         if guest.conf is None:
             message = f"the configuration of guest {guest.vmid} could not be read"
-        raise UsageError(message, hint=pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list"))
+        raise UsageError(message, hint=pvefleet_step("list the snapshots", TaskCall("snapshot.list")))
     return found
 
 

@@ -18,6 +18,7 @@ from pvefleet.core.findings.snapshots import (
     TEMPLATES_SKIPPED,
 )
 from pvefleet.core.formatting import count, selector_for
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.findings import outside_guest_findings, outside_owner_findings
 from pvefleet.features.guests.locks.kinds import HIBERNATED, unlock_advice
@@ -58,7 +59,7 @@ def selection_findings(facts: ClusterFacts, chosen: SelectedGuests) -> Iterator[
     stale = {guest.vmid: guest.lock for guest in locked if guest.has_running_task is False}
     held = {guest.vmid: guest.lock for guest in locked if guest.vmid not in stale}
     first = next((guest for guest in locked if guest.vmid in stale and guest.lock != HIBERNATED), None)
-    fix: Fix = (pvefleet_step("Resume each hibernated VM", "pvefleet guest.resume {guests}"),)
+    fix: Fix = (pvefleet_step("Resume each hibernated VM", TaskCall("guest.resume {guests}")),)
     if first:
         fix = unlock_advice(facts, first).fix("unlock each guest that is not hibernated (lock: suspended)")
     yield from finding_for_guests(

@@ -14,8 +14,8 @@ from pvefleet.core.findings.ha import GUEST_BOUND_TO_ITS_NODE
 from pvefleet.core.findings.health import SERVICE_DOWN
 from pvefleet.core.findings.replication import NOT_REPLICATED
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.subject import normalize_subject
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.backup.node_restore import REBUILD
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -131,7 +131,7 @@ def check_report(
     """
     for wanted in only:
         if not wanted or not any(entry.code.startswith(wanted) for entry in CATALOGUE):
-            hint = pvefleet_step("list the codes of an area, for example", f"{PROGRAM} explain QUO")
+            hint = pvefleet_step("list the codes of an area, for example", TaskCall("explain QUO"))
             raise UsageError(f"--only {wanted!r} does not match any finding code", hint=hint)
     today = facts.taken_at[:10]
     expired = tuple(waiver for waiver in waivers if waiver.expires < today)

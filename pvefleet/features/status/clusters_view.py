@@ -10,7 +10,7 @@ from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.core.advice import run_next
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import count
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.status.clusters_report import ClusterRow, ClustersReport
 
 _HEALTH = {ExitCode.OK: ("OK", "good"), ExitCode.WARNING: ("WARNING", "warn"), ExitCode.CRITICAL: ("CRITICAL", "bad")}
@@ -33,7 +33,7 @@ def print_clusters(report: ClustersReport, console: Console) -> None:
     print_rows(_COLUMNS, [_row(cluster) for cluster in report.clusters], console)
     if report.exit_code:
         worst = next(cluster for cluster in report.clusters if cluster.exit_code is report.exit_code)
-        command = f"{PROGRAM} -H @{worst.name} cluster.status"
+        command = TaskCall("-H", f"@{worst.name}", "cluster.status")
         console.print()
         print_next_steps(run_next(command), console)
 

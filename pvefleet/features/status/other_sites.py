@@ -16,6 +16,7 @@ from pvefleet.core.findings.standby import (
     STANDBY_CAN_TAKE_OVER,
 )
 from pvefleet.core.formatting import listed, selector_for
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup import other_site, standby
 from pvefleet.features.guests.backup.other_site import SiteGuest, SiteGuests, SiteLink
@@ -36,7 +37,7 @@ _MESSAGES = {
 _AFTER_TAKEOVER = (
     remark("Keep {subject} off the network, because it would start its outdated instances of these guests"),
     remark("The runbook site-lost restores guests that are still missing, and site-return brings {subject} back"),
-    pvefleet_step("Check the guests on {standby}", "pvefleet -H @{standby} cluster.status"),
+    pvefleet_step("Check the guests on {standby}", TaskCall("-H @{standby} cluster.status")),
 )
 
 

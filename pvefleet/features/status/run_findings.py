@@ -9,7 +9,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED, STALE_LEASE
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.formatting import span
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.fired_timers import closing_fix, describe_fired_timers
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.held_run import RUNS, HeldRun
@@ -69,10 +69,10 @@ def _run_finding(facts: ClusterFacts, run: str, copies: Mapping[str, HeldRun]) -
         evidence.append(f"its guests were rescued by run {latest.rescued_by}")
         return RUN_UNFINISHED.finding(run, finding.message, evidence, fix=(abort_after_rescue(run),))
     if lost := lost_holders(facts, latest):
-        resume = pvefleet_step("resume the run", f"{PROGRAM} run.resume {run}", condition="If all nodes return")
+        resume = pvefleet_step("resume the run", TaskCall("run.resume", run), condition="If all nodes return")
         return finding.with_advice((abort_step(latest, lost), resume))
     if latest.has_failed_again:
-        show = pvefleet_step("A step has failed more than once. Show its error", f"{PROGRAM} run.show {run}")
+        show = pvefleet_step("A step has failed more than once. Show its error", TaskCall("run.show", run))
         return finding.with_advice((show, resume_after_fix(run)))
     return finding
 

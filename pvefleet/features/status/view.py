@@ -22,8 +22,8 @@ from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import span
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.report import ClusterReport, LinkState, QdeviceRow
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.ha.view import ha_summary_text
 from pvefleet.features.replication.view import summary_line
 from pvefleet.features.status.report import LinksReport, NodeRow, NodesReport, NodeState, StatusReport
@@ -82,7 +82,7 @@ def print_status(report: StatusReport, console: Console) -> None:
     if report.nodes_read and shows_all_columns(console):
         console.print(Text(ONLY_IN_CHECK, "unseen"))
     if report.exit_code is ExitCode.OK:
-        print_advice("Complete daily check: ", suggest(f"{PROGRAM} cluster.check"), console)
+        print_advice("Complete daily check: ", suggest(TaskCall("cluster.check")), console)
 
 
 def print_nodes(report: NodesReport, console: Console) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.findings.catalogue import CATALOGUE
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.status.check_report import Waiver
 from pvefleet.transport.toml_file import read_toml
 from pvefleet.transport.toml_records import Decoder, SchemaError, errors_in
@@ -42,6 +42,6 @@ def _waiver(index: int, table: _WaiverTable) -> Waiver:
         if not getattr(table, key):
             raise SchemaError(("waiver", index, key), "must not be empty")
     if table.code not in {entry.code for entry in CATALOGUE}:
-        hint = pvefleet_step("list the codes of an area, for example", f"{PROGRAM} explain QUO")
+        hint = pvefleet_step("list the codes of an area, for example", TaskCall("explain QUO"))
         raise SchemaError(("waiver", index, "code"), f"unknown finding code {table.code!r}", hint)
     return Waiver(table.code, str(table.subject), table.owner, table.reason, table.expires.isoformat())

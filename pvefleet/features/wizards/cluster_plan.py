@@ -35,7 +35,7 @@ from pvefleet.core.findings.preflight import (
     PVE_VERSION_MISMATCH,
     SSH_PORT_CLOSED,
 )
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
 from pvefleet.features.membership.candidates import NO_LINK
 from pvefleet.features.membership.preflight_records import PreflightReport
@@ -156,21 +156,21 @@ def stages(answers: Answers, report: PreflightReport, given: Sequence[str] = ())
     """Return the remaining stages in order: create, join, set up the QDevice. *given* are ``--address`` values."""
     current_members, found = members(report), []
 
-    def stage(kind: StageKind, nodes: tuple[str, ...], words: str, *, redo_qdevice: bool = False) -> Stage:
+    def stage(kind: StageKind, nodes: tuple[str, ...], call: TaskCall, *, redo_qdevice: bool = False) -> Stage:
         stage_addresses = tuple(text for text in given if _node_of(text) in nodes)
-        flags = "".join(f" --address {text}" for text in stage_addresses) + (" --redo-qdevice" if redo_qdevice else "")
-        command = f"{PROGRAM} -H {','.join(nodes)} {words}{flags}"
+        options = [part for text in stage_addresses for part in ("--address", text)]
+        command = call.on(",".join(nodes)).plus(*options, *(["--redo-qdevice"] if redo_qdevice else []))
         return Stage(kind, nodes, command, addresses=stage_addresses, redo_qdevice=redo_qdevice)
 
     if not current_members:
-        found.append(stage(StageKind.CREATE, (answers.first,), f"cluster.create {report.cluster}"))
+        found.append(stage(StageKind.CREATE, (answers.first,), TaskCall("cluster.create", report.cluster)))
     joining = tuple(
         name for name in answers.nodes if name not in (*current_members, answers.first if not current_members else "")
     )
     if joining:
-        found.append(stage(StageKind.JOIN, joining, "cluster.join", redo_qdevice=_has_qdevice(report)))
+        found.append(stage(StageKind.JOIN, joining, TaskCall("cluster.join"), redo_qdevice=_has_qdevice(report)))
     if answers.qdevice:
-        command = f"{PROGRAM} cluster.qdevice-setup {answers.qdevice} --install"
+        command = TaskCall("cluster.qdevice-setup", answers.qdevice, "--install")
         found.append(Stage(StageKind.QDEVICE, (), command, answers.qdevice))
     return tuple(found)
 

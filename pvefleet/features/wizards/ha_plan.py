@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.procedure import Procedure
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -218,7 +217,7 @@ def _stage(kind: HaStageKind, task: str, name: str, options: Mapping[str, str | 
     arguments = [name] if name else [given[0][1]]
     for option, value in given if name else given[1:]:
         arguments += [f"--{option.replace('_', '-')}", *([value] if value else [])]
-    return HaStage(kind, task, name, tuple(given), f"{PROGRAM} {shlex.join([task, *arguments])}")
+    return HaStage(kind, task, name, tuple(given), TaskCall("", *[task, *arguments]))
 
 
 def _vmids(guests: Sequence[Guest]) -> str:

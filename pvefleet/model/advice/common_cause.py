@@ -12,7 +12,7 @@ from pvefleet.core.findings.config import AUTHKEYS_DIFFER, CONF_FAILS_RESTART, C
 from pvefleet.core.findings.links import LINK_DOWN
 from pvefleet.core.findings.network import NODE_CUT_OFF, OWN_ADDRESS_MISSING
 from pvefleet.core.findings.quorum import CLUSTER_PARTITIONED, COROSYNC_NOT_RUNNING, QUORUM_LOST, SPLIT_BRAIN
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.isolation import ISOLATION, probe_of
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -27,7 +27,7 @@ DEAD_NETWORK = (LINK_DOWN, NODE_CUT_OFF, OWN_ADDRESS_MISSING)
 _LOGIN_FAILURES = (UnreachableReason.AUTH_REJECTED, UnreachableReason.AUTH_TIMEOUT, UnreachableReason.NOT_ROOT)
 _ASK_STATUS = (
     remark("{subject} is running, so do not force quorum"),
-    pvefleet_step("Find out why it is not connected", "pvefleet cluster.status"),
+    pvefleet_step("Find out why it is not connected", TaskCall("cluster.status")),
 )
 
 
@@ -132,5 +132,5 @@ def _may_overwrite(main: Partition, inside: Sequence[NodeFacts], absent: Sequenc
 
 def _with_comparison_first(cause: Finding) -> Finding:
     warning = remark("A node without quorum may overwrite the cluster's /etc/pve as it rejoins")
-    compare = pvefleet_step("First compare the copies", f"{PROGRAM} cluster.compare")
+    compare = pvefleet_step("First compare the copies", TaskCall("cluster.compare"))
     return cause.with_advice((warning, compare, *cause.advice))

@@ -6,14 +6,12 @@ fixes of all reports and refusals alike, so they are handled here.
 
 from __future__ import annotations
 
-from shlex import quote
-
 from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import LOCK_MAY_BE_IN_USE
 from pvefleet.core.findings.pmxcfs import PMXCFS_READ_ONLY
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.advice.common_cause import with_common_cause
@@ -59,7 +57,7 @@ def _prerequisite(facts: ClusterFacts, step: NextStep) -> Fix:
         needs = "lease"
     members = membership(facts)
     if needs != "lease" and members.main is not None and not members.main.quorate:
-        return remark("First restore quorum"), pvefleet_step("Check the cluster", f"{PROGRAM} cluster.status")
+        return remark("First restore quorum"), pvefleet_step("Check the cluster", TaskCall("cluster.status"))
     named = {name for argument in step.arguments for name in argument.split(",")} & {
         peer.name for peer in members.peers
     }
@@ -90,10 +88,10 @@ def power_on_caution(facts: ClusterFacts, missing: list[str]) -> Fix:
             return protection
         if any(guest.confirmed for guest in endangered_by_power_on(facts).get(node, ())):
             text = f"This needs {node}, but keep {node} powered off until its unreplicated data is protected"
-            return (pvefleet_step(text, f"{PROGRAM} runbook.run lost-node --set node={quote(node)}"),)
+            return (pvefleet_step(text, TaskCall("runbook.run lost-node --set", f"node={node}")),)
         if is_power_on_unchecked(facts, node):
             text = f"This needs {node}. Before you power {node} on, check whether that would overwrite its data"
-            return (pvefleet_step(text, f"{PROGRAM} cluster.status"),)
+            return (pvefleet_step(text, TaskCall("cluster.status")),)
     return ()
 
 
@@ -103,10 +101,10 @@ def return_of_nodes(facts: ClusterFacts, missing: list[str]) -> Fix:
         return caution
     if reinstalled := next((node for node in missing if node in reinstalled_nodes(facts)), ""):
         text = f"First join the reinstalled node {reinstalled} again. Run the pre-checks"
-        return (pvefleet_step(text, f"{PROGRAM} -H {quote(reinstalled)} cluster.preflight"),)
+        return (pvefleet_step(text, TaskCall("-H", reinstalled, "cluster.preflight")),)
     if separated := next((node for node in missing if node in separated_nodes(facts)), ""):
         text = f"First join the separated node {separated} again, or finish its removal. Show both procedures"
-        return (pvefleet_step(text, f"{PROGRAM} cluster.status"),)
+        return (pvefleet_step(text, TaskCall("cluster.status")),)
     return manual_step(f"First bring {listed(missing)} back"), pvefleet_step(
-        "Check the nodes", f"{PROGRAM} cluster.nodes"
+        "Check the nodes", TaskCall("cluster.nodes")
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.advice.prerequisites import missing_nodes, power_on_caution
@@ -17,13 +18,13 @@ def missing_votes_fix(facts: ClusterFacts, *lost: str) -> Fix:
     if missing := [name for name in missing_nodes(facts) if name not in lost]:
         return power_on_caution(with_advice_facts(facts), missing) or (
             manual_step(f"Bring {listed(missing)} back to restore the missing votes"),
-            pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+            pvefleet_step("Check the nodes", TaskCall("cluster.status")),
         )
     qdevice = qdevice_row(facts, members)
     if qdevice is not None and not facts.is_config_only and (qdevice.others or not qdevice.votes_cast):
         return (
             manual_step("Repair the QDevice, which does not vote on every node"),
-            pvefleet_step("Show why", "pvefleet cluster.qdevice-status"),
+            pvefleet_step("Show why", TaskCall("cluster.qdevice-status")),
         )
     votes = sum(peer.votes for peer in members.peers)
     remaining = sum(peer.votes for peer in members.peers if peer.name not in lost)
@@ -31,5 +32,5 @@ def missing_votes_fix(facts: ClusterFacts, *lost: str) -> Fix:
         return ()
     return (
         remark("The cluster needs more nodes; a QDevice would not help"),
-        pvefleet_step("Show the votes", "pvefleet cluster.status"),
+        pvefleet_step("Show the votes", TaskCall("cluster.status")),
     )

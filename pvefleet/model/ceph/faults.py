@@ -9,6 +9,7 @@ from pvefleet.core.advice import native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import ceph
 from pvefleet.core.formatting import count, listed
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, observations_at
 from pvefleet.facts.storage.ceph import CEPH
@@ -26,7 +27,7 @@ _UNAVAILABLE = ("PG_AVAILABILITY", "OBJECT_UNFOUND")
 _DAMAGED = ("PG_DAMAGED", "OSD_SCRUB_ERRORS")
 _INACTIVE_STATES = frozenset({"down", "incomplete", "peered", "stale"})
 """Other inactive states, such as ``peering``, normally last seconds. They count once Ceph's health check fails."""
-_NODE_IS_DOWN = (pvefleet_step("Bring the node back, or follow the runbook", "pvefleet runbook.show ceph-dead-host"),)
+_NODE_IS_DOWN = (pvefleet_step("Bring the node back, or follow the runbook", TaskCall("runbook.show ceph-dead-host")),)
 _ROTATE_KEYS = (
     remark("The cephx keys have an insecure type. After their rotation, download a new cluster.backup"),
     native_step(

@@ -26,6 +26,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.evidence import EVIDENCE_TOO_WEAK, NOT_CONFIRMED_UNRESPONSIVE, OFF_BUT_ALIVE, SIGN_OF_LIFE
 from pvefleet.core.node_name import same_host
 from pvefleet.core.statements import HOW_VERIFIED, off_option, replaces_bmc, with_prefix, without_prefix
+from pvefleet.core.task_call import TaskCall
 
 WATCHDOG_SECONDS = 180.0
 """A node with an armed watchdog resets itself 60 to 70 s after losing quorum. Three times as long is required."""
@@ -35,7 +36,7 @@ MIN_BMC_INTERVAL = 2.0
 
 MIN_VANTAGE_POINTS = 2
 _CHECK_WITH_STATEMENT = pvefleet_step(
-    "", f"pvefleet node.evidence {{subject}} --confirm '{{subject}} is off' --reason '{HOW_VERIFIED}'"
+    "", TaskCall("node.evidence {subject} --confirm", "{subject} is off", "--reason", HOW_VERIFIED)
 )
 _WITHOUT_BMC = (
     manual_step("Verify on site that {subject} is powered off"),
@@ -48,12 +49,12 @@ _BMC_UNREACHABLE = (
     remark(f"The BMC of {{subject}} does not respond either, but {UNREACHABLE_BMC_CAUTION}"),
     _WITHOUT_BMC[0],
     manual_step("Then add " + off_option("{subject}", bmc_unreachable=True) + " to the command that requires this"),
-    replace(_WITHOUT_BMC[-1], command=_CHECK_WITH_STATEMENT.command.replace(HOW_VERIFIED, with_prefix(HOW_VERIFIED))),
+    _WITHOUT_BMC[-1].map_call(lambda call: call.without("--reason").plus("--reason", with_prefix(HOW_VERIFIED))),
 )
 """The fix for insufficient evidence if a statement may replace the BMC."""
 _BMC_UNUSABLE = (
     remark("The BMC of {subject} has not reported a power state"),
-    pvefleet_step("Find out why, and restore access to the BMC", "pvefleet node.power {subject} status"),
+    pvefleet_step("Find out why, and restore access to the BMC", TaskCall("node.power {subject} status")),
     manual_step(
         "verify on site that {subject} is powered off, and set evidence = 'E3' in the cluster's policy in hosts.toml",
         condition="If access cannot be restored",
@@ -71,7 +72,7 @@ _BMC_REQUIRED = (
 _POWER_OFF_ON_SITE = (
     manual_step("Diagnose {subject} at its console"),
     manual_step("power it off on site", condition="To make sure that it is down"),
-    pvefleet_step("Then check again", "pvefleet node.evidence {subject}"),
+    pvefleet_step("Then check again", TaskCall("node.evidence {subject}")),
 )
 """The fix for a sign of life if the node has no BMC that could power it off."""
 _ON_BUT_SILENT = (
@@ -79,25 +80,25 @@ _ON_BUT_SILENT = (
     manual_step("Open its console through the BMC"),
     pvefleet_step(
         "restore the network",
-        "pvefleet runbook.show no-network --set node={subject}",
+        TaskCall("runbook.show no-network --set node={subject}"),
         condition="If it shows a login prompt",
     ),
-    pvefleet_step("power it off", "pvefleet node.power {subject} off", condition="To make sure that the node is down"),
+    pvefleet_step("power it off", TaskCall("node.power {subject} off"), condition="To make sure that the node is down"),
 )
 """The fix if the BMC's "on" is the only sign of life."""
 _OTHER_SITE_ALIVE = (
     manual_step("correct the address of {subject} in hosts.toml", condition="If another host now has that address"),
     manual_step("restore access to {subject}, or power it off", condition="Otherwise"),
-    pvefleet_step("Then check its cluster", "pvefleet -H {subject} cluster.nodes"),
+    pvefleet_step("Then check its cluster", TaskCall("-H {subject} cluster.nodes")),
 )
 """The fix for a sign of life from a node of another cluster."""
 _CHECK_AGAIN = (
     remark("The BMC has reported power off only once"),
-    pvefleet_step("Check again", "pvefleet node.evidence {subject}"),
+    pvefleet_step("Check again", TaskCall("node.evidence {subject}")),
 )
 _MORE_VANTAGE_POINTS = (
-    pvefleet_step("Find out which nodes are reachable and can probe {subject}", "pvefleet cluster.nodes"),
-    pvefleet_step("Then check again", "pvefleet node.evidence {subject}"),
+    pvefleet_step("Find out which nodes are reachable and can probe {subject}", TaskCall("cluster.nodes")),
+    pvefleet_step("Then check again", TaskCall("node.evidence {subject}")),
 )
 LEVEL_NAMES = {
     Level.E0: "no evidence",

@@ -5,10 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 from ipaddress import ip_interface
-from shlex import quote
 
 from pvefleet.core.advice import Fix, pvefleet_step, remark
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.model.membership import is_split_without_quorum, membership
@@ -30,8 +29,8 @@ def spare_network_fix(facts: ClusterFacts) -> Fix:
         addresses = {name: by_subnet[subnet] for name, by_subnet in spare.items() if subnet in by_subnet}
         # A host-only bridge often has the same address on every node.
         if len(set(addresses.values())) == len(peers):
-            options = " ".join(f"--address {quote(name)}={address}" for name, address in addresses.items())
-            command = f"{PROGRAM} cluster.add-link --link {min(free_links)} {options}"
+            options = (part for name, address in addresses.items() for part in ("--address", f"{name}={address}"))
+            command = TaskCall("cluster.add-link --link", min(free_links), *options)
             text = f"add a corosync link on {subnet}, where every node has an address"
             return (pvefleet_step(text, command, condition="If you cannot repair that network now"),)
     return ()

@@ -15,6 +15,7 @@ from pvefleet.core.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED
 from pvefleet.core.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_HANGS, PMXCFS_NOT_RUNNING, PMXCFS_READ_ONLY
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_name import node_name
+from pvefleet.core.task_call import TaskCall
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.health import HEALTH
@@ -22,7 +23,11 @@ from pvefleet.facts.observation import NOT_KEPT, Problem, ProblemKind, Seen
 from pvefleet.model.membership import in_no_cluster, may_be_standalone
 from pvefleet.model.nodes.overload import describe_stall, is_unread_due_to_load, overload_findings
 
-_RESTART_PMXCFS = (native_step("Restart pmxcfs on {subject}", "systemctl restart pve-cluster", node="{subject}"),)
+_RESTART_PMXCFS = (
+    native_step(
+        "Restart pmxcfs on {subject}", "systemctl restart pve-cluster", node="{subject}", effect="restarts a unit"
+    ),
+)
 _WORKSTATION_FIX = (native_step("Check the time synchronization on this workstation", "date -u; timedatectl", node=""),)
 
 
@@ -66,7 +71,7 @@ def _hostname_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding
         yield _wrong_hostname_finding(node, machine.hostname)
 
 
-_CHECK_AGAIN = (pvefleet_step("Then check again", "pvefleet -H {subject} cluster.nodes"),)
+_CHECK_AGAIN = (pvefleet_step("Then check again", TaskCall("-H {subject} cluster.nodes")),)
 
 
 def _wrong_hostname_finding(node: NodeFacts, host_name: str) -> Finding:
@@ -116,7 +121,7 @@ def _source_findings(node: NodeFacts) -> Iterator[Finding]:
 _RESTORE_CONF = (
     remark("Do not restart corosync with this file"),
     pvefleet_step(
-        "Replace it with a correct copy", "pvefleet runbook.show corosync-will-not-start --set node={subject}"
+        "Replace it with a correct copy", TaskCall("runbook.show corosync-will-not-start --set node={subject}")
     ),
 )
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.mentions import MENTIONS, Mention
 from pvefleet.model.ha.state import HaModel
@@ -91,7 +92,7 @@ _REMOVAL_COMMANDS: Mapping[tuple[str, str], Callable[[str, str, str], str]] = {
     ("ha/rules.cfg", "nodes"): _set_or_remove("ha-manager rules set node-affinity", "ha-manager rules remove"),
     ("ha/groups.cfg", "nodes"): _set_or_remove("ha-manager groupset", "ha-manager groupremove"),
     ("jobs.cfg", "node"): lambda name, _rest, other: f"pvesh set /cluster/backup/{name} --node {other}",
-    (REPLICATION_CFG, "target"): lambda name, _rest, _other: f"{PROGRAM} replication.delete {name}",
+    (REPLICATION_CFG, "target"): lambda name, _rest, _other: TaskCall("replication.delete", name),
     (REPLICATION_CFG, "source"): lambda name, _rest, _other: (
         f"the job continues from the next node that runs guest {name.partition('-')[0]}; to delete the job: "
         f"{PROGRAM} replication.delete {name}"

@@ -18,6 +18,7 @@ from pvefleet.core.findings.pmxcfs import PMXCFS_NOT_RUNNING
 from pvefleet.core.findings.quorum import COROSYNC_NOT_RUNNING, QDEVICE_NOT_RUNNING
 from pvefleet.core.findings.replication import REPLICATION_OVERDUE, REPLICATION_STALLED
 from pvefleet.core.native_errors import first_specific_error
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.services import UNIT_JOURNALS, WEB_DAEMONS, JournalEntry
 from pvefleet.model.membership import membership
@@ -70,12 +71,12 @@ _FIX_NAME: Fix = (
 )
 _FIX_FROM_PEERS = (
     remark("{peer} is quorate and has a copy of the database"),
-    pvefleet_step("Set the damaged database aside and fetch that copy", "pvefleet node.repair-db {subject}"),
+    pvefleet_step("Set the damaged database aside and fetch that copy", TaskCall("node.repair-db {subject}")),
 )
 _FIX_ONLY_COPY = (
     remark("Do not delete the database: no quorate node is known to have another copy"),
-    pvefleet_step("List its defects and its backups", "pvefleet node.check-db {subject}"),
-    pvefleet_step("Then review the plan of a repair", "pvefleet node.repair-db {subject} --plan"),
+    pvefleet_step("List its defects and its backups", TaskCall("node.check-db {subject}")),
+    pvefleet_step("Then review the plan of a repair", TaskCall("node.repair-db {subject} --plan")),
 )
 # This is one command line, because the SSH keys of root are missing between the move and the start.
 _MOVE_FILES_ASIDE = (

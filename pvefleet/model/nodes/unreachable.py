@@ -27,6 +27,7 @@ from pvefleet.core.findings.node import (
 )
 from pvefleet.core.findings.rescue import FAIL_OVER
 from pvefleet.core.inventory import Endpoint
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.guests.ownership import reported_on
@@ -47,24 +48,27 @@ _BY_REASON = {
 }
 
 _CHECK_THE_NODE = manual_step("Check the console, BMC and power supply of {subject}")
-_THEN_CONFIRM = pvefleet_step("Then confirm that the node is down", "pvefleet node.evidence {subject}")
+_THEN_CONFIRM = pvefleet_step("Then confirm that the node is down", TaskCall("node.evidence {subject}"))
 _POWER_ON_NOW = manual_step("power it on", condition="If {subject} is off and can be started now")
 _POWER_ON_AGAIN = manual_step("power it on", condition="When {subject} is repaired")
 _REMOVE = pvefleet_step(
     "remove it from the cluster",
-    "pvefleet cluster.remove {subject} --dead",
+    TaskCall("cluster.remove {subject} --dead"),
     condition="If {subject} is permanently lost",
 )
 _FAIL_OVER_WITHOUT_HA = replace(FAIL_OVER, text="fail over those of its guests that are not HA resources")
 _LEAVE_TO_HA = remark("All its guests are HA resources, so do not start them manually")
-_WAIT_FOR_HA = pvefleet_step("Wait until HA has recovered them", "pvefleet cluster.status --watch 10")
-_CHECK_HA = pvefleet_step("Check their recovery", "pvefleet ha.status")
+_WAIT_FOR_HA = pvefleet_step("Wait until HA has recovered them", TaskCall("cluster.status --watch 10"))
+_CHECK_HA = pvefleet_step("Check their recovery", TaskCall("ha.status"))
 _HA_RECOVERY_SECONDS = 300
 """HA needs two minutes to fence a node, and up to three if the node was the CRM master."""
 _START_SSHD = (
     remark("Nothing listens on the SSH port, or a firewall rejects the connection"),
     native_step(
-        "Start sshd at the console, on {subject}", "systemctl start ssh; journalctl -u ssh -n 50", node="{subject}"
+        "Start sshd at the console, on {subject}",
+        "systemctl start ssh; journalctl -u ssh -n 50",
+        node="{subject}",
+        effect="starts a unit",
     ),
 )
 _GO_TO_A_CONSOLE = (
@@ -72,7 +76,7 @@ _GO_TO_A_CONSOLE = (
     manual_step("Check your own network and VPN, and the site's power"),
     pvefleet_step(
         "suspect the firewall, and go to the console of any node",
-        "pvefleet runbook.show firewall-lockout",
+        TaskCall("runbook.show firewall-lockout"),
         condition="If they work",
     ),
 )

@@ -19,6 +19,7 @@ from pvefleet.core.findings.config import (
 )
 from pvefleet.core.fingerprint import is_in_another_cluster
 from pvefleet.core.node_name import node_name, same_host
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.model.membership import Membership, in_no_cluster, newest_corosync_conf, own_conf, was_removed
 
@@ -104,7 +105,7 @@ def _leftover_directory_findings(facts: ClusterFacts, membership: Membership) ->
         message = f"/etc/pve/nodes/{name} exists, but {name} is not a node of the cluster"
         evidence = [f"guest configurations in this directory: {guests}"] if guests else []
         fix = (
-            pvefleet_step("Preview the cleanup of the failed node", "pvefleet cluster.remove {subject} --dead --plan"),
+            pvefleet_step("Preview the cleanup of the failed node", TaskCall("cluster.remove {subject} --dead --plan")),
         )
         yield REMOVED_NODE_DIRECTORY.finding(name, message, evidence, fix=fix if guests else ())
 
@@ -143,7 +144,7 @@ def _inventory_findings(facts: ClusterFacts, membership: Membership, removed: Co
             message = f"cluster member {peer.name} is spelled {surplus.pop(entry).pve_name} in hosts.toml"
             fix = (
                 manual_step('Set pve_name = "{subject}" for {node} in hosts.toml'),
-                pvefleet_step("Then check again", "pvefleet cluster.nodes"),
+                pvefleet_step("Then check again", TaskCall("cluster.nodes")),
             )
             yield MEMBER_NOT_IN_INVENTORY.finding(peer.name, message, fix=fix, node=entry)
         else:
@@ -162,7 +163,7 @@ def _surplus_node_fix(node: NodeFacts) -> Fix:
             manual_step("Remove {subject} from hosts.toml"),
             pvefleet_step(
                 "first remove its own cluster configuration",
-                "pvefleet -H {subject} cluster.reset --plan",
+                TaskCall("-H {subject} cluster.reset --plan"),
                 condition="To join it instead",
             ),
         )

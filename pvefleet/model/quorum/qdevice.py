@@ -10,6 +10,7 @@ from pvefleet.core.advice import Fix, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.quorum import QDEVICE_NOT_CONNECTED, QDEVICE_NOT_RUNNING, QDEVICE_WITHOUT_VOTE
 from pvefleet.core.report import QdeviceNode, QdeviceRow
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.model.membership import Membership, membership, newest_corosync_conf
@@ -33,11 +34,11 @@ _REPAIR_SERVER: Fix = (
     ),
     pvefleet_step(
         "remove the QDevice, whose certificates are no longer valid",
-        "pvefleet cluster.qdevice-remove",
+        TaskCall("cluster.qdevice-remove"),
         condition="If the server was reinstalled or its NSS database is new",
     ),
     pvefleet_step(
-        "set it up again", "pvefleet cluster.qdevice-setup {server} --install", condition="If you removed the QDevice"
+        "set it up again", TaskCall("cluster.qdevice-setup {server} --install"), condition="If you removed the QDevice"
     ),
 )
 
@@ -106,6 +107,7 @@ def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
                     "Restart the service and check its log on {subject}",
                     "systemctl restart corosync-qdevice; journalctl -u corosync-qdevice -n 50",
                     node="{subject}",
+                    effect="restarts a unit",
                 ),
             )
             yield QDEVICE_NOT_CONNECTED.finding(name, message, [f"state: {status.state}"], fix=fix)

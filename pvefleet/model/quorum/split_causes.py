@@ -16,7 +16,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.config import AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER
 from pvefleet.core.findings.quorum import CLUSTER_PARTITIONED
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.isolation import probe_of
 from pvefleet.facts.observation import ProblemKind
@@ -29,19 +29,21 @@ from pvefleet.model.quorum.config_consistency import running_config_version
 _AUTHKEY, _CONF = "/etc/corosync/authkey", "/etc/corosync/corosync.conf"
 _CRYPTO_ERROR = re.compile("decrypt|digest", re.IGNORECASE)
 _RESTART = "systemctl reset-failed corosync; systemctl restart corosync"
-_REFRESH = f"{PROGRAM} cluster.refresh-node {{subject}}"
+_REFRESH = TaskCall("cluster.refresh-node {subject}")
 _COPY_KEY = native_step(
     "Copy the authkey from {member}, on {subject}",
     f"cp --backup=numbered {_AUTHKEY} /root/; scp {{source}} /etc/corosync/",
     node="{subject}",
+    effect="copies from a node",
 )
 _THEN_REFRESH = pvefleet_step("Then restart corosync", _REFRESH)
-_THEN_RESTART = native_step("Then restart corosync on {subject}", _RESTART, node="{subject}")
+_THEN_RESTART = native_step("Then restart corosync on {subject}", _RESTART, node="{subject}", effect="restarts a unit")
 _COPY_CONF = (
     native_step(
         "Copy corosync.conf from {member} and restart corosync, on {subject}",
         f"cp -b {_CONF} /root/ && scp {{source}} /etc/corosync/ && {_RESTART.replace(';', ' &&')}",
         node="{subject}",
+        effect="copies from a node",
     ),
 )
 _READ_LOG = (
@@ -147,7 +149,9 @@ def _unloaded_key_findings(targets: Sequence[NodeFacts]) -> Iterator[Finding]:
     for node in filter(_has_old_key, targets):
         message = f"corosync on {node.name} was not restarted after its authkey had been changed"
         yield AUTHKEYS_DIFFER.finding(
-            node.name, message, fix=(native_step("Restart corosync on {subject}", _RESTART, node="{subject}"),)
+            node.name,
+            message,
+            fix=(native_step("Restart corosync on {subject}", _RESTART, node="{subject}", effect="restarts a unit"),),
         )
 
 

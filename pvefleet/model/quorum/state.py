@@ -18,6 +18,7 @@ from pvefleet.core.findings.quorum import (
     SPLIT_BRAIN,
 )
 from pvefleet.core.report import QuorumRow
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.model.membership import (
@@ -93,7 +94,7 @@ def _unresponsive_finding(facts: ClusterFacts, node: NodeFacts, timeout: str) ->
     if evidence or (members.partitions and not members.seen_by(node.name)):
         return COROSYNC_UNRESPONSIVE.finding(node.name, message, [timeout, *evidence], fix=fix)
     check, restart = COROSYNC_UNRESPONSIVE.fix
-    explain = pvefleet_step("show the repair", f"pvefleet explain {COROSYNC_UNRESPONSIVE}", condition=restart.condition)
+    explain = pvefleet_step("show the repair", TaskCall("explain", COROSYNC_UNRESPONSIVE), condition=restart.condition)
     finding = COROSYNC_UNRESPONSIVE.finding(node.name, message, [timeout], fix=(check, explain))
     return finding.from_timeouts([node.quorum.source])
 

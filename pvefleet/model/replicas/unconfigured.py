@@ -10,7 +10,7 @@ from pvefleet.core.advice import Fix, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.unexplained_data import UNEXPLAINED_DISKS
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.target_only import other_disks, pool_of
@@ -47,7 +47,7 @@ def unconfigured_disk_finding(facts: ClusterFacts, vmid: int, target: str) -> Fi
 def _fix(facts: ClusterFacts, vmid: int) -> Fix:
     owner, guest_type = replication_view(facts).guests.value[vmid]
     if awaits_its_disks(facts, vmid):
-        return (pvefleet_step("Find out which disks are current", f"{PROGRAM} node.restore {owner}"),)
+        return (pvefleet_step("Find out which disks are current", TaskCall("node.restore", owner)),)
     rescan = f"{'qm disk' if guest_type == 'qemu' else 'pct'} rescan --vmid {vmid}"
     return (
         remark(f"Replication keeps unused disks. If guest {vmid} needs the disk, attach it afterwards"),

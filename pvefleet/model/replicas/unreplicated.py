@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from shlex import quote
 
 from parsers.ha_groups_cfg import HaGroup
 from parsers.ha_resources_cfg import HaResource
@@ -18,7 +17,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import UNREPLICATED_DATA
 from pvefleet.core.findings.replication import POWER_ON_OVERWRITES_DATA
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.model.advice.advice_facts import with_advice_facts
@@ -32,12 +31,14 @@ from pvefleet.model.nodes.black_box import last_seen_guests
 
 _CHECK_BEFORE_POWER_ON = (
     remark("It was not checked whether the return of {subject} would overwrite unreplicated data"),
-    pvefleet_step("check that risk", "pvefleet cluster.status", condition="Before you power {subject} on"),
+    pvefleet_step("check that risk", TaskCall("cluster.status"), condition="Before you power {subject} on"),
 )
 _CHECK_FAILBACK = pvefleet_step(
-    "check that HA would not move the guests back", "pvefleet cluster.status", condition="Before you power {subject} on"
+    "check that HA would not move the guests back",
+    TaskCall("cluster.status"),
+    condition="Before you power {subject} on",
 )
-_WAIT_FOR_RUN = pvefleet_step("The last run fails within about two minutes", f"{PROGRAM} cluster.status --watch 10")
+_WAIT_FOR_RUN = pvefleet_step("The last run fails within about two minutes", TaskCall("cluster.status --watch 10"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,13 +173,13 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
     keep_out = manual_step(f"Keep {node} out of the cluster until its unreplicated data is protected")
     if _is_ha_known(facts) and (step := _step_without_runbook(guests)):
         return keep_out, step
-    runbook = f"{PROGRAM} runbook.run lost-node --set node={quote(node)}"
+    runbook = TaskCall("runbook.run lost-node --set", f"node={node}")
     return keep_out, pvefleet_step("Suspend replication and HA failback with the runbook", runbook)
 
 
 def rejoin_refusals(facts: ClusterFacts, node: str) -> Iterator[Finding]:
     """Yield the risks of a change that brings the isolated *node* back. Requires the REPLICATION and HA sections."""
-    check = pvefleet_step("The state of the job could not be read. Check it", f"{PROGRAM} replication.status")
+    check = pvefleet_step("The state of the job could not be read. Check it", TaskCall("replication.status"))
     fix = rejoin_protection_fix(facts, node) or (check,)
     for guest in endangered_by_rejoin(facts).get(node, ()):
         vmid, verb = str(guest.job.guest), "would" if guest.confirmed else "may"
@@ -186,9 +187,9 @@ def rejoin_refusals(facts: ClusterFacts, node: str) -> Iterator[Finding]:
         yield UNREPLICATED_DATA.finding(vmid, message, [overwrite_cause(guest)], fix=fix)
 
 
-def disable_command(jobs: Iterable[str]) -> str:
+def disable_command(jobs: Iterable[str]) -> TaskCall:
     """Return the command that keeps the *jobs* from overwriting the data on a failed node."""
-    return f"{PROGRAM} replication.disable {','.join(jobs)}"
+    return TaskCall("replication.disable", ",".join(jobs))
 
 
 def _disable_steps(guests: Sequence[DisplacedGuest]) -> Fix:
@@ -201,11 +202,11 @@ def _failback_steps(facts: ClusterFacts, guests: Sequence[DisplacedGuest]) -> It
     ha, vmids = build_ha_model(facts), {guest.job.guest for guest in guests if guest.fails_back}
     resources = [resource for resource in ha.resources.value.values() if resource.vmid in vmids]
     groups = sorted({resource.group or "" for resource in resources if failback_group(ha, resource)})
-    commands = [f"ha.set-group {quote(group)}" for group in groups]
+    commands = [TaskCall("ha.set-group", group) for group in groups]
     if others := [str(resource.vmid) for resource in resources if not failback_group(ha, resource)]:
-        commands.append(f"ha.set {','.join(others)}")
+        commands.append(TaskCall("ha.set", ",".join(others)))
     for command in commands:
-        yield pvefleet_step("Turn HA failback off until the data is salvaged", f"{PROGRAM} {command} --failback no")
+        yield pvefleet_step("Turn HA failback off until the data is salvaged", command.plus("--failback", "no"))
 
 
 def _owns_guests(facts: ClusterFacts, node: str) -> bool:

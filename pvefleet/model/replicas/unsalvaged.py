@@ -14,6 +14,7 @@ from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import UNREPLICATED_DATA
 from pvefleet.core.findings.jobs import REPLICATION_OVERWRITES_DATA
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
@@ -31,22 +32,22 @@ from pvefleet.model.replicas.unreplicated import DisplacedGuest, displaced_guest
 READS = frozenset({HA, REPLICATION, GUEST_CONFIGS, ZFS})
 """The sections that :func:`data_at_stake` needs."""
 
-_SALVAGE = pvefleet_step("Save the unreplicated data", "pvefleet guest.salvage --node {node} --guests {guest}")
+_SALVAGE = pvefleet_step("Save the unreplicated data", TaskCall("guest.salvage --node {node} --guests {guest}"))
 _DISABLE_AND_SALVAGE = (
-    pvefleet_step("Disable the job before its next attempt", "pvefleet replication.disable {subject}"),
+    pvefleet_step("Disable the job before its next attempt", TaskCall("replication.disable {subject}")),
     _SALVAGE,
-    pvefleet_step("Enable the job again", "pvefleet replication.enable {subject}"),
+    pvefleet_step("Enable the job again", TaskCall("replication.enable {subject}")),
 )
 _WAIT_FOR_NODE = (
     manual_step("Postpone this change until {node} is back and its data is salvaged"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.status"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
 )
 _WITHOUT_FAILBACK = pvefleet_step(
     "turn off its failback, and repeat the change",
-    "pvefleet ha.set {subject} --failback no",
+    TaskCall("ha.set {subject} --failback no"),
     condition="To let HA manage the guest before {node} is back",
 )
-_CHECK_SOURCES = (pvefleet_step("Find out what could not be read", "pvefleet cluster.check"),)
+_CHECK_SOURCES = (pvefleet_step("Find out what could not be read", TaskCall("cluster.check")),)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.held_run import RUNS, HeldRun
@@ -33,17 +33,17 @@ def is_left_over(facts: ClusterFacts, run: HeldRun) -> bool:
 def abort_step(run: HeldRun, lost: list[str]) -> NextStep:
     """Return the step that aborts a run which has *lost* these nodes."""
     text = f"Abort the open run, which blocks other changes and cannot finish without {listed(lost)}"
-    return pvefleet_step(text, f"{PROGRAM} run.clean --run {run.run}")
+    return pvefleet_step(text, TaskCall("run.clean --run", run.run))
 
 
 def abort_after_rescue(run: str) -> NextStep:
     """Return the step that aborts a run whose guests were rescued from a dead node. Its plan no longer applies."""
-    return pvefleet_step("Abort the open run, whose guests have been rescued", f"{PROGRAM} run.clean --run {run}")
+    return pvefleet_step("Abort the open run, whose guests have been rescued", TaskCall("run.clean --run", run))
 
 
 def resume_after_fix(run: str) -> NextStep:
     """Return the step that resumes a run whose step has failed more than once."""
-    return pvefleet_step("resume the run", f"{PROGRAM} run.resume {run}", condition="After you have fixed the cause")
+    return pvefleet_step("resume the run", TaskCall("run.resume", run), condition="After you have fixed the cause")
 
 
 def latest_held_run(facts: ClusterFacts) -> HeldRun | None:
@@ -62,6 +62,6 @@ def step_before(facts: ClusterFacts, task: str) -> NextStep | None:
     if run.rescued_by:
         return abort_after_rescue(run.run)
     if is_left_over(facts, run):
-        return pvefleet_step("First release the stale lease", f"{PROGRAM} run.clean --run {run.run}")
+        return pvefleet_step("First release the stale lease", TaskCall("run.clean --run", run.run))
     text = "First finish or abort the open run, which blocks other changes"
-    return pvefleet_step(text, f"{PROGRAM} run.show {run.run}")
+    return pvefleet_step(text, TaskCall("run.show", run.run))

@@ -12,7 +12,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import NodeError, Unreachable
 from pvefleet.core.errors import UnreachableReason as Reason
 from pvefleet.core.node import output_limit_error
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.transport.local_failure import raise_if_local
 from pvefleet.transport.ssh.connection import ConnectionDroppedError, HostKeyChangedError, HostKeyUnknownError
 from pvefleet.transport.ssh.failures import (
@@ -100,7 +100,7 @@ def _key_changed(error: HostKeyChangedError) -> LoginFailure:
     hint = pvefleet_step(
         "another host may be using this address. If {node} was reinstalled, "
         f"remove line {pinned[0].line} of {known.path}, then run",
-        f"{PROGRAM} -H {{node}} cluster.trust",
+        TaskCall("-H {node} cluster.trust"),
     )
     return LoginFailure(Reason.HOST_KEY_CHANGED, f"{presented} does not match {expected} in {known.path}", hint)
 

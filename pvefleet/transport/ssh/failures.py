@@ -8,7 +8,7 @@ from enum import IntEnum
 from pvefleet.core.advice import Hint, hint_steps, native_step, pvefleet_step, remark
 from pvefleet.core.errors import OutcomeUnknown, TimedOut, Unreachable
 from pvefleet.core.errors import UnreachableReason as Reason
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.transport.ssh.known_hosts import KnownHosts
 
 
@@ -51,18 +51,20 @@ _BY_RELEVANCE = (
 )
 """Reasons from most to least informative. If several addresses fail, the most informative failure is reported."""
 
-_PREPARE = f"{PROGRAM} -H {{node}} node.prepare"
+_PREPARE = TaskCall("-H {node} node.prepare")
 _HINTS: dict[Reason, Hint] = {
     Reason.NAME: "check the address in hosts.toml, and name resolution on this workstation",
     Reason.REFUSED: native_step(
-        "{node} is up, but sshd is not running. On its console, run", "systemctl start ssh", node="{node}"
+        "{node} is up, but sshd is not running. On its console, run",
+        "systemctl start ssh",
+        node="{node}",
     ),
     Reason.TIMEOUT: "{node} may be powered off or isolated from the network: check its console or BMC",
     Reason.NO_ROUTE: "check this workstation's network, or add other addresses to 'alternatives' in hosts.toml",
     Reason.NO_BANNER: "{node} may be frozen or overloaded: check its console or BMC",
     Reason.CLOSED: "sshd may be limiting logins (too many at once, or too many failures): retry in a minute. If the "
     "address is a forwarded port, {node} may be down: check its console or BMC",
-    Reason.HOST_KEY_UNKNOWN: pvefleet_step("review and trust the host key", f"{PROGRAM} -H {{node}} cluster.trust"),
+    Reason.HOST_KEY_UNKNOWN: pvefleet_step("review and trust the host key", TaskCall("-H {node} cluster.trust")),
     Reason.AUTH_REJECTED: pvefleet_step(
         "add your public key to authorized_keys on {node}. That file is unavailable while pmxcfs (/etc/pve) is "
         "stopped, unless this was run beforehand",

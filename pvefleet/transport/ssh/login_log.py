@@ -9,7 +9,7 @@ from dataclasses import replace
 from pvefleet.core.advice import native_step, pvefleet_step
 from pvefleet.core.errors import UnreachableReason as Reason
 from pvefleet.core.inventory import INTERACTIVE_TRANSPORT, Endpoint
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.transport.ssh.failures import (
     CONNECTION_REFUSED,
     JUMP_FAILED,
@@ -194,7 +194,7 @@ class LoginLog:
             f"SSH host key {self.fingerprint} does not match the trusted key",
             pvefleet_step(
                 "another host may be using this address. If {node} was reinstalled",
-                f"{PROGRAM} -H {{node}} cluster.trust",
+                TaskCall("-H {node} cluster.trust"),
             ),
         )
 

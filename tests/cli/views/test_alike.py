@@ -10,6 +10,7 @@ from pvefleet.cli.views.finding_groups import group_findings
 from pvefleet.core.advice import Fix, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.catalogue import kind_by_code
+from pvefleet.core.task_call import TaskCall
 
 
 def finding(subject: str, message: str, evidence: Sequence[str] = ()) -> Finding:
@@ -71,18 +72,18 @@ def test_findings_with_different_messages_or_codes_are_not_grouped() -> None:
     ("fix", "for_both", "command"),
     [
         (
-            (pvefleet_step("", "pvefleet -H {subject} node.prepare"),),
+            (pvefleet_step("", TaskCall("-H {subject} node.prepare")),),
             "fab -H pve01,pve02 node.prepare",
             "fab -H pve01,pve02 node.prepare",
         ),
-        ((pvefleet_step("Check", "pvefleet cluster.links"),), "Check: fab cluster.links", "fab cluster.links"),
+        ((pvefleet_step("Check", TaskCall("cluster.links")),), "Check: fab cluster.links", "fab cluster.links"),
         (
             (native_step("On {subject}", "uptime", node="{subject}"),),
             "On pve01: uptime. Do the same for pve02.",
             "uptime",
         ),
         (
-            (pvefleet_step("Check", "pvefleet node.evidence {subject}"),),
+            (pvefleet_step("Check", TaskCall("node.evidence {subject}")),),
             "Check: fab node.evidence pve01. Do the same for pve02.",
             "fab node.evidence pve01",
         ),
@@ -97,7 +98,7 @@ def test_fix_of_a_finding_group_covers_every_subject(fix: Fix, for_both: str, co
 
 
 def drill_finding(guest: int, target: str) -> Finding:
-    fix = (pvefleet_step("", "pvefleet replication.create {subject} {node}"),)
+    fix = (pvefleet_step("", TaskCall("replication.create {subject} {node}")),)
     return kind_by_code("NOD-W-0010").finding(str(guest), f"{guest} has no replica", fix=fix, node=target)
 
 

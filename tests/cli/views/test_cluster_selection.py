@@ -6,6 +6,7 @@ import pytest
 
 from pvefleet.cli.views.cluster_selection import selected_cluster, with_cluster_selection
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.task_call import TaskCall
 from tests.advice.memory_backend import MemoryBackend
 from tests.support.in_memory.world import World
 
@@ -23,8 +24,10 @@ from tests.support.in_memory.world import World
     ],
 )
 def test_selection_is_added_only_where_the_command_would_use_the_default_cluster(command, selects):
+    advised = TaskCall(command.removeprefix("fab ")) if command.startswith("fab ") else command
+
     with selected_cluster("dr"):
-        assert with_cluster_selection(command) == (command.replace("fab ", "fab -H @dr ") if selects else command)
+        assert with_cluster_selection(advised) == (command.replace("fab ", "fab -H @dr ") if selects else command)
 
 
 @pytest.fixture

@@ -12,6 +12,7 @@ from pvefleet.cli.views.translation import translator
 from pvefleet.core.advice import native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.catalogue import kind_by_code
+from pvefleet.core.task_call import TaskCall
 
 SIX_LINKS = ", ".join(f"n{node}/link0" for node in range(6))
 
@@ -123,7 +124,7 @@ def test_each_command_of_a_fix_is_printed_unwrapped_on_its_own_line() -> None:
     long = f"zfs rename tank/{'a' * 50} tank/{'b' * 50}"
     fix = (
         native_step("Rename the volume on {subject}", long, node="{subject}"),
-        pvefleet_step("Then check", "pvefleet cluster.status"),
+        pvefleet_step("Then check", TaskCall("cluster.status")),
     )
 
     assert render([kind_by_code("NOD-E-0001").finding("pve02", "pve02 is down", fix=fix)]).splitlines()[2:] == [
@@ -137,14 +138,14 @@ def test_each_command_of_a_fix_is_printed_unwrapped_on_its_own_line() -> None:
 @pytest.mark.parametrize(
     ("hint", "printed"),
     [
-        (pvefleet_step("resume the run", "fab run.resume r"), "resume the run:\n        fab run.resume r"),
+        (pvefleet_step("resume the run", TaskCall("run.resume r")), "resume the run:\n        fab run.resume r"),
         (
             native_step("on pve02", "systemctl start corosync", node="pve02"),
             "on pve02:\n        systemctl start corosync",
         ),
         (
-            pvefleet_step("run", "fab ha.add 1 --comment 'X=no. why'"),
-            "run:\n        fab ha.add 1 --comment 'X=no. why'",
+            pvefleet_step("run", TaskCall("ha.add 1 --comment", "X=no. why")),
+            "run:\n        fab ha.add 1 --comment X='no. why'",
         ),
         ("fab cluster.status", "fab cluster.status"),
         ("first: fab run.list, then wait", "first: fab run.list, then wait"),

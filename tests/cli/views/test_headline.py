@@ -15,6 +15,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.report import ClusterReport
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.status.reports import links_report, status_report
 from tests.support.in_memory.world import World
@@ -126,19 +127,19 @@ def test_headline_is_unknown_when_no_node_could_be_read() -> None:
     ("fix", "expected"),
     [
         (
-            (manual_step("Check the cable"), pvefleet_step("Then", "pvefleet node.evidence pve02")),
+            (manual_step("Check the cable"), pvefleet_step("Then", TaskCall("node.evidence pve02"))),
             "Check the cable. Then: fab node.evidence pve02",
         ),
         (
             (
-                pvefleet_step("First", "pvefleet cluster.compare"),
-                pvefleet_step("Then", "pvefleet cluster.expected --restore"),
+                pvefleet_step("First", TaskCall("cluster.compare")),
+                pvefleet_step("Then", TaskCall("cluster.expected --restore")),
             ),
             "fab cluster.compare",
         ),
         (
-            (pvefleet_step("Run", "pvefleet ha.add 100 --comment 'X=it has to, now.'"),),
-            "fab ha.add 100 --comment 'X=it has to, now.'",
+            (pvefleet_step("Run", TaskCall("ha.add 100 --comment", "X=it has to, now.")),),
+            "fab ha.add 100 --comment X='it has to, now.'",
         ),
         (
             (
@@ -161,7 +162,7 @@ def test_recommended_next_step_is_the_first_command_of_the_findings_fix(fix: Fix
 
 def test_next_step_comes_from_a_less_severe_finding_when_the_worst_has_no_command() -> None:
     other = replace(
-        finding((pvefleet_step("", "pvefleet cluster.links"),)), code="LNK-W-0001", severity=Severity.WARNING
+        finding((pvefleet_step("", TaskCall("cluster.links")),)), code="LNK-W-0001", severity=Severity.WARNING
     )
 
     assert fix_text(next_step([finding((remark("No action is needed"),)), other])) == "fab cluster.links"
@@ -170,7 +171,7 @@ def test_next_step_comes_from_a_less_severe_finding_when_the_worst_has_no_comman
 def test_recommended_next_command_is_never_wrapped_across_lines() -> None:
     options = " ".join(f"--set interface.{link}.knet_ping_timeout=2000" for link in range(3))
 
-    set_totem = pvefleet_step("", f"pvefleet cluster.set-totem {options}")
+    set_totem = pvefleet_step("", TaskCall("cluster.set-totem", *options.split()))
 
     assert render_next_step([finding((set_totem,))], 40) == f"next: fab cluster.set-totem {options}\n"
     assert (

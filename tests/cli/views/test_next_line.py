@@ -17,6 +17,7 @@ from pvefleet.core.findings.ha import IN_MAINTENANCE
 from pvefleet.core.findings.node import CLUSTER_HOST_KEY_OUTDATED, NODE_DOWN
 from pvefleet.core.findings.output import SOURCE_UNREAD
 from pvefleet.core.findings.replication import REPLICATION_FAILED, REPLICATION_KEEPS_FAILING
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.status.command import cluster_status
 from pvefleet.model.unread_sources import merge_timeouts
 from tests.support.fleets import fleet_of
@@ -24,7 +25,7 @@ from tests.support.host_network import link
 from tests.support.in_memory.world import World
 
 CABLE = manual_step("Repair the cable")
-LINKS = pvefleet_step("Then check the links", "pvefleet cluster.links")
+LINKS = pvefleet_step("Then check the links", TaskCall("cluster.links"))
 
 
 def ending(finding, *, is_shown=True, language="en"):

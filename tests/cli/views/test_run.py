@@ -18,6 +18,7 @@ from pvefleet.cli.views.progress import Bar
 from pvefleet.cli.views.run import print_plan, print_run, print_runs
 from pvefleet.core.advice import pvefleet_step, remark, suggest
 from pvefleet.core.findings.catalogue import kind_by_code
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.run_list import RunListReport, RunRow
 from pvefleet.engine.reports.runs import (
     PlannedStep,
@@ -87,7 +88,9 @@ def test_short_plan_shows_every_command_and_a_long_plan_only_the_first() -> None
 def test_plan_shows_a_command_shared_by_nodes_once_and_indents_wrapped_lines() -> None:
     commands = ("pve01: corosync -t", "pve02: corosync -t", "pve03: corosync -t", "pve01: " + "x" * 30 + " " + "y" * 40)
     steps = (PlannedStep("stage", "stage version 2 and its fallback on every node: add link 1", commands, 5.0, 1),)
-    report = PlanReport("lab", "cluster.add-link", steps, (), (), (), "", summary="add link 1", next_command="fab x")
+    report = PlanReport(
+        "lab", "cluster.add-link", steps, (), (), (), "", summary="add link 1", next_command=TaskCall("x")
+    )
 
     assert shown(report, 60).splitlines() == [
         "Plan for lab: add link 1, all pre-checks passed",
@@ -108,7 +111,7 @@ def render_refusal(*refusals: str) -> list[str]:
     )
     steps = (PlannedStep("write/4", "write corosync.conf", (), 5.0, 0),)
     report = PlanReport("lab", "cluster.set-totem", steps, findings, (), refusals, "", summary="set token=5000")
-    lines = shown(replace(report, next_command="fab cluster.status")).splitlines()
+    lines = shown(replace(report, next_command=TaskCall("cluster.status"))).splitlines()
     return [line for line in lines if line.startswith(("refused", "to accept", "Nothing", "Plan", "next"))]
 
 
@@ -145,7 +148,7 @@ def test_plan_with_nothing_to_do_gives_the_reason_and_the_next_command() -> None
     report = PlanReport("lab", "guest.salvage", (), (), (), (), "pve02", idle="pve02 has no writes of its own")
 
     assert shown(report) == "Nothing to do on lab: pve02 has no writes of its own.\n"
-    assert shown(replace(report, next_command="fab guest.failback --to pve02")).splitlines()[1:] == [
+    assert shown(replace(report, next_command=TaskCall("guest.failback --to pve02"))).splitlines()[1:] == [
         "next: fab guest.failback --to pve02"
     ]
 
@@ -160,16 +163,16 @@ FAILED_RUN = replace(
     left=("disarm HA",),
     notes=("a backup is there",),
     advice=(
-        pvefleet_step("undo the run", "fab run.undo r"),
-        suggest("fab cluster.status"),
+        pvefleet_step("undo the run", TaskCall("run.undo r")),
+        suggest(TaskCall("cluster.status")),
     ),
-    next_command="fab cluster.status",
+    next_command=TaskCall("cluster.status"),
     seconds=42,
 )
 
 
 def test_run_summary_prints_the_sentence_that_introduces_its_next_command() -> None:
-    start = pvefleet_step("power on pve01 first, and run", "fab cluster.start")
+    start = pvefleet_step("power on pve01 first, and run", TaskCall("cluster.start"))
     report = replace(FAILED_RUN, advice=(start, remark("pve03 stays off")), next_command=start.command)
 
     assert shown(report).splitlines()[-3:] == [
@@ -243,7 +246,10 @@ def test_long_plan_ends_with_its_impact_or_with_the_confirmation_text_and_next_c
     report = PlanReport("lab", "node.drain", steps, (), (), (), "pve02", impact=impact)
 
     assert shown(report).splitlines()[-2:] == ["Impact: 100 VMs migrate live.", "        CT 200 is restarted."]
-    assert shown(replace(report, next_command="fab x")).splitlines()[-2:] == ["confirmation text: pve02", "next: fab x"]
+    assert shown(replace(report, next_command=TaskCall("x"))).splitlines()[-2:] == [
+        "confirmation text: pve02",
+        "next: fab x",
+    ]
 
 
 def test_run_list_shows_all_open_runs_and_only_the_newest_closed_runs() -> None:
@@ -334,7 +340,8 @@ def test_run_list_shows_the_whole_id_and_change_at_80_columns(left: int) -> None
 
 
 def failed_step_of_a_runbook(cluster: str, command: str) -> list[str]:
-    advice = (pvefleet_step("unlock VM 1", "fab guest.unlock 1"), FAILED_RUN.advice[0], suggest(command))
+    command = TaskCall(command.removeprefix("fab "))
+    advice = (pvefleet_step("unlock VM 1", TaskCall("guest.unlock 1")), FAILED_RUN.advice[0], suggest(command))
     with inherited_output({PARENT_CLUSTER_VARIABLE: cluster}):
         return shown(replace(FAILED_RUN, advice=advice, next_command=command, notes=())).splitlines()
 

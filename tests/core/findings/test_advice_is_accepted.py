@@ -12,6 +12,7 @@ import pytest
 
 from pvefleet.core.advice import NextStep, NextStepKind, manual_step, pvefleet_step, remark
 from pvefleet.core.findings.catalogue import CATALOGUE
+from pvefleet.core.task_call import TaskCall
 from tests.core.findings.cases.case import Case
 from tests.core.findings.cases.table import CASES
 from tests.core.findings.change_cases.table import CHANGE_CASES
@@ -100,8 +101,8 @@ def test_every_finding_kind_that_advises_a_change_has_a_test_case() -> None:
     ("condition", "earlier", "expected"),
     [
         ("", remark("The node is down"), False),
-        ("", pvefleet_step("Check the nodes", "fab cluster.nodes"), False),
-        ("", pvefleet_step("Unlock the guest", "fab guest.unlock 100"), True),
+        ("", pvefleet_step("Check the nodes", TaskCall("cluster.nodes")), False),
+        ("", pvefleet_step("Unlock the guest", TaskCall("guest.unlock 100")), True),
         ("", manual_step("Repair the cable"), True),
         ("Alternatively", manual_step("Repair the cable"), False),
         ("When pve02 is online", remark("The node is down"), True),
@@ -110,6 +111,6 @@ def test_every_finding_kind_that_advises_a_change_has_a_test_case() -> None:
 def test_advised_command_may_be_refused_only_after_an_earlier_action_or_with_a_state_condition(
     condition: str, earlier: NextStep, expected: bool
 ) -> None:
-    step = pvefleet_step("start the guest", "fab guest.start 100", condition=condition)
+    step = pvefleet_step("start the guest", TaskCall("guest.start 100"), condition=condition)
 
     assert may_have_to_wait(step, [earlier]) is expected

@@ -18,6 +18,7 @@ from pvefleet.core.findings.catalogue import CATALOGUE, kinds_in
 from pvefleet.core.findings.guests import STALE_GUEST_LOCK
 from pvefleet.core.findings.health import SERVICE_DOWN
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.task_call import TaskCall
 from tests.support.fixes import fix_problem, last_command
 from tests.support.procedures import PROCEDURES
 
@@ -76,7 +77,7 @@ EXAMPLE_VALUES = {
 }
 """An example value for each placeholder other than ``{subject}``."""
 PLACEHOLDER = re.compile(r"\{([a-z]+)\}")
-STATUS = pvefleet_step("List the offline nodes", "pvefleet cluster.status")
+STATUS = pvefleet_step("List the offline nodes", TaskCall("cluster.status"))
 
 
 def on_pve02(command: str) -> NextStep:
@@ -97,9 +98,9 @@ def is_translated(kind: Kind) -> bool:
         ([manual_step("Check again in ten seconds")], "there is no command"),
         ([STATUS], ""),
         ([manual_step("List the offline nodes: fab cluster.status")], "a command is not marked"),
-        ([pvefleet_step("", "pvefleet cluster.status lists nodes")], "lists"),
+        ([pvefleet_step("", TaskCall("cluster.status lists nodes"))], "lists"),
         ([STATUS, manual_step("Then restart the node")], "does not end in a command"),
-        ([pvefleet_step("", "pvefleet cluster.state")], "there is no cluster.state"),
+        ([pvefleet_step("", TaskCall("cluster.state"))], "there is no cluster.state"),
         ([pvefleet_step("", "systemctl start pve-cluster")], "does not run pvefleet"),
         ([on_pve02("systemctl start pve-cluster")], ""),
         ([on_pve02("systemctl start pve-cluster; journalctl -n 50")], ""),
@@ -107,8 +108,8 @@ def is_translated(kind: Kind) -> bool:
         ([on_pve02("systemctl start pve-cluster.")], "ends in a full stop"),
         ([native_step("Start pmxcfs", "systemctl start pve-cluster", node="")], "has no node"),
         ([native_step("Start pmxcfs", "systemctl start pve-cluster", node="pve02")], "does not name pve02"),
-        ([pvefleet_step("", "pvefleet replication.create GUEST NODE")], "is no real name"),
-        ([pvefleet_step("", "pvefleet cluster.qdevice-setup IP --install")], ""),
+        ([pvefleet_step("", TaskCall("replication.create GUEST NODE"))], "is no real name"),
+        ([pvefleet_step("", TaskCall("cluster.qdevice-setup IP --install"))], ""),
         ([manual_step("Correct hosts.toml"), STATUS], ""),
     ],
 )
@@ -159,7 +160,7 @@ def test_every_change_that_a_fix_advises_has_its_prerequisites_declared() -> Non
 
 
 def test_finding_with_a_custom_fix_keeps_that_fix_untranslated() -> None:
-    unlock = pvefleet_step("", "pvefleet snapshot.unlock {subject}", condition="When {node} is online")
+    unlock = pvefleet_step("", TaskCall("snapshot.unlock {subject}"), condition="When {node} is online")
     finding = STALE_GUEST_LOCK.finding("100", "m", fix=(unlock,), node="pve02")
 
     assert STALE_GUEST_LOCK.translate_fix(finding, lambda _text: "anything:") == finding

@@ -14,7 +14,7 @@ from pvefleet.cli.registry import view_of
 from pvefleet.cli.views.present import present_plan
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.access.discovery import inventory_plan as rules
 from pvefleet.features.access.discovery.first_login_command import LoginOptions
 from pvefleet.features.access.discovery.logins_command import Logins, open_cluster, pin_host_keys
@@ -43,7 +43,7 @@ def discover(
 ) -> DiscoveryReport:
     """Discover the cluster of the node at *address*, write hosts.toml after confirmation, and report the status."""
     if find_spec("paramiko") is None:
-        hint = pvefleet_step("on a node, no hosts.toml is needed", f"{PROGRAM} cluster.status")
+        hint = pvefleet_step("on a node, no hosts.toml is needed", TaskCall("cluster.status"))
         raise UsageError("cluster.discover is available only on a workstation", hint=hint)
     fleet = replace(fleet, passphrase=cache(_passphrase_prompt(fleet.environment)))
     file = read_hosts_file(hosts_toml_to_write(fleet.environment))

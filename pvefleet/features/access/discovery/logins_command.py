@@ -13,6 +13,7 @@ from pvefleet.core.inventory import SLOW_NODE_SECONDS, ClusterEntry, Inventory, 
 from pvefleet.core.node import Node, close_all
 from pvefleet.core.node_name import same_host
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.access.discovery import inventory_plan as rules
 from pvefleet.features.access.discovery import transport_choice as choice
 from pvefleet.features.access.discovery.first_login_command import FirstLogin
@@ -42,7 +43,7 @@ class Logins(FirstLogin):
             line = f'clusters.NAME.nodes.{view.name}.address = "{first.endpoint.host}"'
             hint = pvefleet_step(
                 f"add a line like {line} to hosts.toml for each node, then create a cluster",
-                f"{PROGRAM} cluster.wizard",
+                TaskCall("cluster.wizard"),
             )
             raise Refused(f"{address} is the Proxmox VE node {view.name}, which is not in a cluster yet", hint=hint)
         existing = next((cluster for cluster in self.inventory.clusters if cluster.name == view.cluster), None)

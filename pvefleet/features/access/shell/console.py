@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.guests.guest import Guest, GuestState
 
@@ -25,10 +25,10 @@ def console_of(guest: Guest) -> Console:
     """Return the guest's console. Raise Refused if it has none."""
     vmid, label = str(guest.vmid), f"{TYPE_LABELS[guest.type]} {guest.vmid}"
     if guest.state is GuestState.STOPPED:
-        raise Refused(f"{label} is not running", hint=pvefleet_step("start it", f"{PROGRAM} guest.start {vmid}"))
+        raise Refused(f"{label} is not running", hint=pvefleet_step("start it", TaskCall("guest.start", vmid)))
     if guest.state is not GuestState.RUNNING or guest.conf is None:
         raise Refused(
-            f"the state of {label} on {guest.node} could not be read", hint=suggest(f"{PROGRAM} cluster.status")
+            f"the state of {label} on {guest.node} could not be read", hint=suggest(TaskCall("cluster.status"))
         )
     conf, opening = guest.conf, f"console of {label}: press Enter for a prompt"
     if guest.type == "lxc":
@@ -40,7 +40,10 @@ def console_of(guest: Guest) -> Console:
     raise Refused(
         f"{label} has no serial port of type socket. A new port needs a reboot of the VM, and the guest operating "
         f"system must offer a login on it (Linux: console=ttyS{free[-1]})",
-        hint=suggest(
-            f"{PROGRAM} cluster.exec {guest.node} -- qm set {vmid} --{free} socket && {PROGRAM} guest.reboot {vmid}"
+        hint=(
+            pvefleet_step(
+                "add a port", TaskCall("cluster.exec", guest.node, "--", "qm", "set", vmid, f"--{free}", "socket")
+            ),
+            pvefleet_step("then reboot the VM", TaskCall("guest.reboot", vmid)),
         ),
     )

@@ -7,7 +7,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import LocalFailure, UsageError
 from pvefleet.core.inventory import MAX_TIMEOUT_SECONDS
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.access.shell.report import ExecReport, exec_report
 
 
@@ -16,7 +16,7 @@ def execute(fleet: Fleet, command: str, seconds: str) -> ExecReport:
     if bool(command) == bool(fleet.remainder):
         raise UsageError(
             "cluster.exec requires exactly one command, either after -- or with --command",
-            hint=pvefleet_step("", f"{PROGRAM} -H pve01,pve02 cluster.exec -- uptime -p", condition="for example"),
+            hint=pvefleet_step("", TaskCall("-H pve01,pve02 cluster.exec -- uptime -p"), condition="for example"),
         )
     text = command or fleet.remainder
     try:

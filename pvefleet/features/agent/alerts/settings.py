@@ -10,7 +10,7 @@ from typing import Any
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.alerts import SETTINGS_FILE, Channel
 
 DEFAULT_TIMEOUT = 10.0
@@ -87,7 +87,7 @@ def serialize_settings(settings: AlertSettings) -> bytes:
 
 def load_settings(path: Path = Path(SETTINGS_FILE)) -> AlertSettings | None:
     """Return the settings of the local node, or None if alerts are off. Raise UsageError if the file is unusable."""
-    hint = pvefleet_step("install the settings again from your workstation", f"{PROGRAM} node.install")
+    hint = pvefleet_step("install the settings again from your workstation", TaskCall("node.install"))
     try:
         stored = json.loads(path.read_bytes())
         if stored["format"] not in _FORMATS:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -26,7 +25,7 @@ from pvefleet.cli.views.present import present_plan
 from pvefleet.cli.views.progress import progress
 from pvefleet.core.advice import pvefleet_step, run_next, suggest
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header, merge, read_entries, read_header, taken_by
@@ -54,10 +53,10 @@ def emergency_request(fleet: Fleet, *, emergency: bool, deadline: str, auto_star
     if not deadline.isdecimal() or int(deadline) < MIN_DEADLINE:
         raise UsageError(
             f"--emergency requires --deadline with a whole number of seconds, at least {MIN_DEADLINE}",
-            hint=suggest(f"{PROGRAM} cluster.shutdown --emergency --deadline 300"),
+            hint=suggest(TaskCall("cluster.shutdown --emergency --deadline 300")),
         )
     if set(fleet.targets) != set(fleet.entries):
-        hint = pvefleet_step("", f"{PROGRAM} node.shutdown {fleet.targets[0].name}", condition="for a single node")
+        hint = pvefleet_step("", TaskCall("node.shutdown", fleet.targets[0].name), condition="for a single node")
         raise UsageError("cluster.shutdown applies to the whole cluster", hint=hint)
     nodes = tuple(entry.name for entry in fleet.entries)
     procedure = EmergencyShutdown(nodes, int(deadline), auto_start, new_run_id(fleet), known_standbys(fleet))
@@ -90,8 +89,8 @@ class EmergencyRequest(RepeatedChange):
         planned = plan_emergency(self.procedure, facts)
         report = planned.report
         if options.plan:
-            arguments = shlex.join(token for token in sys.argv[1:] if token not in ("--plan", "--dry-run"))
-            return report if report.refusals or options.quiet else ending_with(report, f"{PROGRAM} {arguments}")
+            arguments = (token for token in sys.argv[1:] if token not in ("--plan", "--dry-run"))
+            return report if report.refusals or options.quiet else ending_with(report, TaskCall("", *arguments))
         if report.refusals:
             raise Refused(
                 f"refused, no changes were made: {report.reasons[0]}",
@@ -115,7 +114,7 @@ class EmergencyRequest(RepeatedChange):
         except KeyboardInterrupt as error:
             raise Interrupted(
                 "interrupted; the nodes that have received the shutdown continue with it",
-                hint=suggest(f"{PROGRAM} run.show {self.procedure.run}"),
+                hint=suggest(TaskCall("run.show", self.procedure.run)),
             ) from error
         finally:
             contacts.stop()

@@ -22,7 +22,7 @@ from pvefleet.core.findings.emergency import (
 )
 from pvefleet.core.findings.node import HOSTNAME_MISMATCH
 from pvefleet.core.formatting import count, listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import planning
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
@@ -188,12 +188,16 @@ class EmergencyShutdown(Procedure[Premise]):
             automatic = "after power-on, the agent starts the cluster; to start it yourself, run"
             manual = "to start the cluster again, power on the nodes and run"
             yield from shutdown_marker.standby_remarks(self.standbys if self.auto_start else ())
-            yield pvefleet_step(automatic if self.auto_start else manual, self.traits.next_command)
+            yield pvefleet_step(automatic if self.auto_start else manual, TaskCall(self.traits.next_task))
         if outcome.incomplete:
             # A resume does not repeat a finished hand-over for a job that has died.
-            options = f"--emergency --deadline {self.deadline}{' --auto-start' if self.auto_start else ''}"
+            options = (self.deadline, *(["--auto-start"] if self.auto_start else []))
             condition = "If a node is still on after the deadline"
-            yield pvefleet_step("repeat the shutdown", f"{PROGRAM} cluster.shutdown {options}", condition=condition)
+            yield pvefleet_step(
+                "repeat the shutdown",
+                TaskCall("cluster.shutdown --emergency --deadline", *options),
+                condition=condition,
+            )
 
     def run_details(self, outcome: Outcome[Premise]) -> Details:
         notes = []
@@ -265,7 +269,7 @@ def plan_emergency(procedure: EmergencyShutdown, facts: ClusterFacts) -> plannin
     wrong = [finding for finding in report.findings if finding.code in (HOSTNAME_MISMATCH, NODE_OF_ANOTHER_CLUSTER)]
     if wrong:
         refusals = tuple(f"{finding.code}:{finding.subject}" for finding in wrong)
-        explain = f"{PROGRAM} explain {wrong[0].code}"
+        explain = TaskCall("explain", wrong[0].code)
         report = replace(report, refusals=refusals, advice=next_steps(wrong[0].advice), next_command=explain)
     else:
         report = replace(

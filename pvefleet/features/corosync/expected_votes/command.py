@@ -13,7 +13,7 @@ from pvefleet.cli.skipped_node import restrict_to_polled_nodes
 from pvefleet.cli.views.present import present_note
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.features.corosync.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.model.quorum import departure
@@ -36,7 +36,7 @@ def build_expected_votes(
             raise UsageError("--restore cannot be combined with a number of votes, --off or --hold")
         return RestoreExpectedVotes()
     if not votes.isdecimal() or not 1 <= int(votes) <= 255:
-        hint = pvefleet_step("", f"{PROGRAM} cluster.expected 1 --plan", condition="for example")
+        hint = pvefleet_step("", TaskCall("cluster.expected 1 --plan"), condition="for example")
         raise UsageError("cluster.expected requires a number of votes from 1 to 255, or --restore", hint=hint)
     procedure = SetExpectedVotes(int(votes), parse_off_statements(fleet, off), is_held=hold)
     return HoldExpectedVotes(procedure) if hold else procedure
@@ -89,7 +89,7 @@ def _hold_loop(fleet: Fleet, procedure: SetExpectedVotes, options: ChangeOptions
         for name, departure_time in offline_since.items():
             verdict = departure.is_still_offline(facts, lost=name, since=departure_time or 0)
             if not verdict.met:
-                hint = pvefleet_step("check the cluster before you continue", f"{PROGRAM} cluster.status")
+                hint = pvefleet_step("check the cluster before you continue", TaskCall("cluster.status"))
                 raise Refused(f"stopped holding expected votes: {verdict.why}", hint=hint)
         try:
             report = run_change(fleet, procedure, options)

@@ -15,8 +15,8 @@ from pvefleet.core.advice import NextStep, pvefleet_step, remark, run_next, sugg
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import NOT_STORED
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
@@ -190,16 +190,16 @@ class SetExpectedVotes(Procedure[Premise]):
         yield pvefleet_step(
             "When the nodes reconnect, the copy of /etc/pve with more changes overwrites the other. Keep "
             f"{away} powered off or disconnected until this check shows that nothing would be lost",
-            f"{PROGRAM} cluster.compare",
+            TaskCall("cluster.compare"),
         )
-        remove, restore = f"{PROGRAM} cluster.remove NODE --dead", f"{PROGRAM} cluster.expected --restore"
+        remove, restore = TaskCall("cluster.remove NODE --dead"), TaskCall("cluster.expected --restore")
         yield pvefleet_step("remove it", remove, condition="If a node is permanently lost")
         yield pvefleet_step("restore expected votes", restore, condition="When all nodes are back online")
         if outcome.premise.idle_qdevice:
             yield pvefleet_step(
                 "The QDevice has no votes until expected votes are restored, and corosync-qdevice may have "
                 "exited. When QNetd is back, check the QDevice",
-                f"{PROGRAM} cluster.qdevice-status",
+                TaskCall("cluster.qdevice-status"),
             )
         if outcome.done and outcome.observe:
             guests = rescue.rescued_guests(outcome.observe(rescue.READS)).values()
@@ -236,7 +236,7 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
         if configured is None or timers is None:
             raise Refused("could not read the configured votes from corosync.conf on any node")
         if not expected.online_nodes(facts):
-            hint = pvefleet_step("check the nodes", f"{PROGRAM} cluster.status")
+            hint = pvefleet_step("check the nodes", TaskCall("cluster.status"))
             raise Refused("could not read the corosync membership on any node", hint=hint)
         return RestorePremise(expected.online_nodes(facts), configured, timers.rejoin)
 

@@ -13,6 +13,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings import kernel
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed, span
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import NETWORK
@@ -44,7 +45,7 @@ _CONTROLLERS = ("ata", "mpt")
 
 _FIX_START = (
     manual_step("Free memory on {subject} first, or the kernel will kill a guest again"),
-    pvefleet_step("Then start", "pvefleet guest.start {vmids}"),
+    pvefleet_step("Then start", TaskCall("guest.start {vmids}")),
 )
 _FIX_OTHER_LIMIT = (
     manual_step("Raise the memory limit of the service or nested container that reached it"),
@@ -218,9 +219,9 @@ def _container_fix(recent: _RecentFaults, device: str) -> Fix:
     (vmid, key), node = volume, recent.node.name
     return (
         manual_step(f"Repair the storage first if it is full or failing, and save the data of CT {vmid}"),
-        pvefleet_step(f"Shut down CT {vmid}", f"pvefleet guest.shutdown {vmid}"),
+        pvefleet_step(f"Shut down CT {vmid}", TaskCall("guest.shutdown", vmid)),
         native_step(f"Check its file system on {node}", f"pct fsck {vmid} --device {key}", node=node),
-        pvefleet_step(f"Start CT {vmid} again", f"pvefleet guest.start {vmid}"),
+        pvefleet_step(f"Start CT {vmid} again", TaskCall("guest.start", vmid)),
     )
 
 

@@ -8,6 +8,7 @@ from pvefleet.core.advice import pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kernel import TASK_STALLED
 from pvefleet.core.formatting import span
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.diagnosis.host_health.guests_at_risk import guest_label
 from pvefleet.features.diagnosis.host_health.hung_mounts import has_blocked_storage
@@ -20,7 +21,7 @@ _MAX_PROCESSES = 3
 _WAITS_FOR_ANOTHER_BACKUP = "trying to get global lock"
 _FIX_BLOCKED = (
     remark("A process that is blocked in the kernel cannot be stopped; it resumes when its storage responds"),
-    pvefleet_step("Find the storage", "pvefleet cluster.check"),
+    pvefleet_step("Find the storage", TaskCall("cluster.check")),
 )
 
 

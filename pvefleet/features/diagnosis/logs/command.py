@@ -17,8 +17,8 @@ from pvefleet.cli.views.present import present_note
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import OutcomeUnknown, UsageError
 from pvefleet.core.node import MAX_OUTPUT_BYTES, Node, Outcome, output_limit_error
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
+from pvefleet.core.task_call import TaskCall
 from pvefleet.core.typed_time import describe_reading, parse_age, parse_time
 from pvefleet.features.diagnosis.logs import recording
 from pvefleet.features.diagnosis.logs.journals import (
@@ -121,7 +121,7 @@ def _read_journal(node: Node, query: LogQuery, clock: Callable[[], float]) -> Lo
 def read_logs(fleet: Fleet, query: LogQuery) -> LogsReport:
     """Read every target's journal once, or replay a recording, and return the merged messages."""
     if fleet.offline is not None:
-        hint = pvefleet_step("read the logs from the live nodes", f"{PROGRAM} cluster.logs")
+        hint = pvefleet_step("read the logs from the live nodes", TaskCall("cluster.logs"))
         raise UsageError("a black box or a saved configuration contains no system logs", hint=hint)
     if fleet.replay is not None:
         poll = recording.load(fleet.replay, query)

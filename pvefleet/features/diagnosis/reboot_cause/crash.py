@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from pvefleet.core.formatting import listed, span
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.diagnosis.reboot_cause.bmc_events import Condition, asserted, without_recovered
 from pvefleet.features.diagnosis.reboot_cause.messages import UPS_PROGRAMS
 from pvefleet.features.diagnosis.reboot_cause.outage import Outage, matching
@@ -135,7 +136,7 @@ def hardware_fault(outage: Outage) -> Verdict | None:
 
 def power_loss(outage: Outage) -> Verdict | None:
     """Return the verdict for a power loss that the BMC or the UPS monitor reported."""
-    advice = (Advice("Check the power feed and the UPS. Then check the storage", f"{PROGRAM} runbook.run power-loss"),)
+    advice = (Advice("Check the power feed and the UPS. Then check the storage", TaskCall("runbook.run power-loss")),)
     ups = matching(outage.journal, "on battery|UPS batteries|on line power|[Mm]ains returned", *UPS_PROGRAMS)
     on_battery = matching(ups[-1:], "batter")
     records = without_recovered(outage.bmc, before=outage.alive_until)
@@ -185,7 +186,7 @@ def _storage_verdict(
 
 
 def _storage_advice(outage: Outage) -> Advice:
-    return Advice(f"Check the disks and pools of {outage.node}", f"{PROGRAM} cluster.check")
+    return Advice(f"Check the disks and pools of {outage.node}", TaskCall("cluster.check"))
 
 
 def _kernel_advice(outage: Outage) -> tuple[Advice, ...]:
@@ -203,4 +204,4 @@ def _kernel_advice(outage: Outage) -> tuple[Advice, ...]:
 def _hardware_advice(outage: Outage) -> tuple[Advice, ...]:
     if outage.back_at is None:
         return (Advice("Repair the hardware before you run guests on the node again"),)
-    return (Advice("Move the guests away until the hardware is tested", f"{PROGRAM} node.drain {outage.node} --plan"),)
+    return (Advice("Move the guests away until the hardware is tested", TaskCall("node.drain", outage.node, "--plan")),)

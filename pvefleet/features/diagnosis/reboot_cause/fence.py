@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.pve import database_error
 from pvefleet.features.diagnosis.reboot_cause.crash import STORAGE_FAULTS, kernel_faults
 from pvefleet.features.diagnosis.reboot_cause.outage import Outage, matching
@@ -54,9 +54,9 @@ def fence(outage: Outage) -> Verdict | None:
     details = _peer_details(outage, loss[0]) if loss else []
     if not proof:
         details.append("watchdog-mux logged no expiry, but the journal ends after the LRM lost its lock")
-    advice = Advice("Disarm HA while you fix the cause", f"{PROGRAM} runbook.run nodes-rebooted")
+    advice = Advice("Disarm HA while you fix the cause", TaskCall("runbook.run nodes-rebooted"))
     if matching(causes, _DISK_FULL, "pmxcfs"):
-        command = f"{PROGRAM} runbook.show disk-full --set node={outage.node}"
+        command = TaskCall("runbook.show disk-full --set", f"node={outage.node}")
         advice = Advice("If the root disk is still full, free space before you start any guest", command)
     events = tuple(sorted({*causes, *loss, *evidence}, key=lambda event: event.when))
     return Verdict(Cause.FENCE, summary, events, confirmed=bool(proof), details=tuple(details), advice=(advice,))

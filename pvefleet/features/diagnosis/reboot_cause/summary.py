@@ -10,7 +10,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node import NODE_DOWN, UNREACHABLE_BUT_MEMBER
 from pvefleet.core.formatting import span
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.diagnosis.reboot_cause.guests import missing_guests
 from pvefleet.features.diagnosis.reboot_cause.outage import Outage
@@ -119,19 +119,19 @@ def _next_steps(
     facts: ClusterFacts, node: str, state: NodeState, finding: Finding | None, guests: Sequence[MissingGuest]
 ) -> Iterator[Advice]:
     if state is NodeState.DOWN:
-        yield Advice("Confirm that the node is down and not only isolated", f"{PROGRAM} node.evidence {node}")
+        yield Advice("Confirm that the node is down and not only isolated", TaskCall("node.evidence", node))
         if protection := protection_fix(facts, node):
             steps = NODE_DOWN.finding(node, "", fix=protection).advice
             yield from (Advice(step.sentence.rstrip(".:"), step.command) for step in steps)
         if any(guest.node == node and not guest.ha_managed for guest in guests):
-            yield Advice("Then start its guests on other nodes", f"{PROGRAM} guest.failover {node} --plan")
+            yield Advice("Then start its guests on other nodes", TaskCall("guest.failover", node, "--plan"))
     if finding and finding.code == UNREACHABLE_BUT_MEMBER:
         yield Advice(
             f"{node} has not gone down. Corosync runs from memory and survives a failed system disk, so look for I/O "
             "errors and hung tasks on the console before you reset the node"
         )
     if any(guest.ha_managed for guest in guests):
-        yield Advice("HA starts its own resources. Check their state", f"{PROGRAM} ha.status")
+        yield Advice("HA starts its own resources. Check their state", TaskCall("ha.status"))
     manual = (guest for guest in guests if not guest.ha_managed)
     if startable := [str(guest.vmid) for guest in manual if state is NodeState.UP or guest.node != node]:
-        yield Advice("Start the guests", f"{PROGRAM} guest.start {','.join(startable)} --was-running")
+        yield Advice("Start the guests", TaskCall("guest.start", ",".join(startable), "--was-running"))

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from pvefleet.core.bmc import Power
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.diagnosis.reboot_cause import crash, fence, shutdown
 from pvefleet.features.diagnosis.reboot_cause.bmc_events import Condition
 from pvefleet.features.diagnosis.reboot_cause.outage import Outage, matching
@@ -101,7 +101,7 @@ def _how_to_capture(outage: Outage, recorders: Recorders) -> Iterator[Advice]:
     if outage.back_at is None:
         if outage.power is not Power.OFF:
             yield Advice("Look at the node's console before you reset it: a panic may be visible only there")
-        yield Advice("When the node is back, its own journal may name the cause", f"{PROGRAM} node.why {node}")
+        yield Advice("When the node is back, its own journal may name the cause", TaskCall("node.why", node))
     elif outage.boot is None:
         yield Advice(f"If {node} has booted before, make its journal persistent", "mkdir -p /var/log/journal")
         return
@@ -119,6 +119,6 @@ def _how_to_capture(outage: Outage, recorders: Recorders) -> Iterator[Advice]:
             "To detect power and hardware faults, add the node's BMC to hosts.toml, or monitor the UPS with NUT"
         )
     if recorders.black_box is None:
-        yield Advice("It was not checked whether the black box is installed. To install it", f"{PROGRAM} node.install")
+        yield Advice("It was not checked whether the black box is installed. To install it", TaskCall("node.install"))
     elif not recorders.black_box:
-        yield Advice("To record which guests were running, install the black box", f"{PROGRAM} node.install")
+        yield Advice("To record which guests were running, install the black box", TaskCall("node.install"))

@@ -8,6 +8,7 @@ from pvefleet.core.advice import Fix, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.held_guests import DISCARD_HOLD, GUESTS_HELD, HOLD_OF_DELETED_GUEST
 from pvefleet.core.formatting import listed, selector_for
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.held import RECORD, HeldGuest
 from pvefleet.facts.guests.replication import REPLICATION
@@ -21,13 +22,13 @@ from pvefleet.model.membership import quorate_nodes
 
 _PARTLY_HELD = (
     pvefleet_step(
-        "release the guests", "pvefleet node.restore {node}", condition="When all replication targets are online"
+        "release the guests", TaskCall("node.restore {node}"), condition="When all replication targets are online"
     ),
     DISCARD_HOLD,
 )
 _UNFINISHED_RESTORE = (
     remark("Their restore has not finished"),
-    pvefleet_step("Restore them", "pvefleet guest.restore {guests}"),
+    pvefleet_step("Restore them", TaskCall("guest.restore {guests}")),
     DISCARD_HOLD,
 )
 
@@ -103,7 +104,7 @@ def _stopped_backup_findings(facts: ClusterFacts, guests: Sequence[HeldGuest]) -
             facts.cluster or "cluster",
             f"the hold of {format_vmids(vmids)} has disabled backup jobs for all their guests",
             _evidence(guests),
-            fix=(pvefleet_step("Add backup jobs for the other guests", "pvefleet node.restore {node}"),),
+            fix=(pvefleet_step("Add backup jobs for the other guests", TaskCall("node.restore {node}")),),
             affected=vmids,
             node=(quorate_nodes(facts) or facts.responding_nodes)[0].name,
         )

@@ -15,7 +15,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.standby import COUNTERPART_IS_NEWER, COUNTERPART_MAY_RUN, SITE_UNKNOWN
 from pvefleet.core.formatting import selector_for, span
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -38,7 +38,7 @@ _RUNNING_HA_STATES = ("started", "enabled")
 _START_TASKS, _RESTORE_TASKS = ("qmstart", "vzstart"), ("qmrestore", "vzrestore")
 _CHECK_SITE = (
     manual_step("Repair the nodes of {subject} that cannot be read, or power them off and add --off"),
-    pvefleet_step("Show the cause", "pvefleet -H @{subject} cluster.status"),
+    pvefleet_step("Show the cause", TaskCall("-H @{subject} cluster.status")),
 )
 
 
@@ -247,9 +247,9 @@ def site_held_for(facts: ClusterFacts, vmid: int) -> str:
 def require_not_held(facts: ClusterFacts, vmid: int) -> None:
     """Raise Refused if a guest is or may be held for another cluster. *facts* must hold HELD_GUESTS."""
     if not held_guests(facts).is_read:
-        raise Refused(UNREAD_HOLDS, hint=suggest(f"{PROGRAM} cluster.check"))
+        raise Refused(UNREAD_HOLDS, hint=suggest(TaskCall("cluster.check")))
     if site := site_held_for(facts, vmid):
-        step = pvefleet_step("check that cluster and release the guest", f"{PROGRAM} guest.start {vmid}")
+        step = pvefleet_step("check that cluster and release the guest", TaskCall("guest.start", vmid))
         raise Refused(f"guest {vmid} is held for cluster {site}, which may run it", hint=step)
 
 

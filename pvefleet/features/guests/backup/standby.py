@@ -7,7 +7,7 @@ histories for what was started or restored without pvefleet.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pvefleet.core.advice import manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -18,6 +18,7 @@ from pvefleet.core.findings.standby import (
     STANDBY_NOT_READ,
 )
 from pvefleet.core.formatting import listed, selector_for
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -36,17 +37,15 @@ READS: Reads = frozenset({GUESTS, GUEST_CONFIGS, HELD_GUESTS, TAKEOVERS, TASK_HI
 
 _HOLD_ORIGINAL = pvefleet_step(
     "Hold the guests on {home} until they have returned",
-    "pvefleet -H @{home} guest.shutdown {originals} --hold-for {standby}",
+    TaskCall("-H @{home} guest.shutdown {originals} --hold-for {standby}"),
 )
 _CHOOSE_INSTANCE = (
     manual_step("Both instances may have new data. Compare them, and decide which site keeps the guests"),
-    pvefleet_step("Read how to decide", "pvefleet explain SBY-E-0006"),
-    pvefleet_step(
-        "shut down and hold the guests on {home}", _HOLD_ORIGINAL.command, condition="If {standby} keeps them"
-    ),
+    pvefleet_step("Read how to decide", TaskCall("explain SBY-E-0006")),
+    replace(_HOLD_ORIGINAL, text="shut down and hold the guests on {home}", condition="If {standby} keeps them"),
     pvefleet_step(
         "shut down and hold the guests on {standby}",
-        "pvefleet -H @{standby} guest.shutdown {copies} --hold-for {home}",
+        TaskCall("-H @{standby} guest.shutdown {copies} --hold-for {home}"),
         condition="If {home} keeps them",
     ),
 )
@@ -54,7 +53,7 @@ _START_ELSEWHERE = manual_step("run cluster.start on a host whose hosts.toml dec
 _HOLD_UNTIL_RETURN = (_HOLD_ORIGINAL,)
 _RETURN = (
     remark("If that data is not needed, destroy the guests on {standby}"),
-    pvefleet_step("return the guests", "pvefleet -H @{standby} runbook.show site-return", condition="Otherwise"),
+    pvefleet_step("return the guests", TaskCall("-H @{standby} runbook.show site-return"), condition="Otherwise"),
 )
 
 

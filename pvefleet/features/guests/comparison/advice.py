@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.archive_configs import ArchiveConfig
 from pvefleet.facts.backup.backups import RestorePoint
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -32,13 +32,13 @@ def fix_for(facts: ClusterFacts, comparison: Comparison, vmid: int) -> Fix:
     if guest and (node := _node_that_ran_last(facts, comparison, guest)):
         if guest.ha_managed and not awaits_verification(facts, vmid):
             # HA has moved the configuration, and must not find it on another node.
-            return (pvefleet_step("List the recovery options", f"{PROGRAM} ha.recover {vmid} --plan"),)
+            return (pvefleet_step("List the recovery options", TaskCall("ha.recover", vmid, "--plan")),)
         return move_config(facts, guest, node)
     if found[0].kind is Difference.ONLY_BACKUPS:
-        return (pvefleet_step("restore the guest", f"{PROGRAM} guest.restore {vmid}", condition=NOT_DESTROYED),)
+        return (pvefleet_step("restore the guest", TaskCall("guest.restore", vmid), condition=NOT_DESTROYED),)
     if comparison.archives is None and (guest is None or is_from_rebuild(facts, vmid)):
         text = "Compare the volumes with the configuration in the newest backup"
-        return (pvefleet_step(text, f"{PROGRAM} node.restore {guest.node if guest else found[0].node}"),)
+        return (pvefleet_step(text, TaskCall("node.restore", guest.node if guest else found[0].node)),)
     seen = (comparison.archives or {}).get(point.volid) if point else None
     fix: Fix = ()
     if point and seen and seen.or_none:
@@ -79,8 +79,8 @@ def move_config(facts: ClusterFacts, guest: Guest, node: str) -> Fix:
 
 def _continue_on(facts: ClusterFacts, vmid: int, node: str) -> NextStep:
     if awaits_verification(facts, vmid):
-        return pvefleet_step("Then verify and release the guest", f"{PROGRAM} node.restore {node}")
-    return pvefleet_step("Then start the guest", f"{PROGRAM} guest.start {vmid}")
+        return pvefleet_step("Then verify and release the guest", TaskCall("node.restore", node))
+    return pvefleet_step("Then start the guest", TaskCall("guest.start", vmid))
 
 
 def _attach_disks(
@@ -103,7 +103,7 @@ def _attach_disks(
             volume_key(disk.volume, storages) for disk in disks.volume_disks(archive)
         ):
             text = "The current disks are lost, so restore the guest"
-            return (pvefleet_step(text, f"{PROGRAM} guest.restore {guest.vmid}"),)
+            return (pvefleet_step(text, TaskCall("guest.restore", guest.vmid)),)
         return ()
     wanted = {volume_key(disk.volume, storages) for disk in changed}
     if wanted != {volume.key for volume in surplus} or not all(volume.is_visible_on(guest.node) for volume in surplus):
@@ -113,7 +113,7 @@ def _attach_disks(
     if any(disk.key == "rootfs" for disk in changed):
         # pct keeps a replaced mount point as an unused disk, but forgets a replaced root disk.
         command += f" && pct rescan --vmid {guest.vmid}"
-    shutdown = pvefleet_step("Shut down the guest", f"{PROGRAM} guest.shutdown {guest.vmid}")
+    shutdown = pvefleet_step("Shut down the guest", TaskCall("guest.shutdown", guest.vmid))
     return (
         *([shutdown] if guest.vmid in comparison.instances else []),
         native_step(f"Attach the disks as in the newer backup, on {guest.node}", command, node=guest.node),

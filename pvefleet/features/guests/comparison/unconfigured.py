@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.unexplained_data import DATA_WITHOUT_CONFIG
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.owed_starts import OwedStart
 from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
@@ -19,7 +20,7 @@ from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.model.membership import quorate_nodes
 
 _GIVE_UP = pvefleet_step(
-    "stop reporting it here", "pvefleet guest.start {subject} --discard", condition="If the guest is no longer needed"
+    "stop reporting it here", TaskCall("guest.start {subject} --discard"), condition="If the guest is no longer needed"
 )
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 
 from parsers.guest_conf import GuestSnapshot
@@ -14,7 +13,7 @@ from pvefleet.core.findings.guests import (
     SNAPSHOT_MAY_BE_INCOMPLETE,
     STALE_GUEST_LOCK,
 )
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import is_onboot
@@ -63,10 +62,10 @@ def _repeat_rollback(facts: ClusterFacts, guest: Guest) -> NextStep:
     """Return the step that rolls back again. Removing only the lock would hide that the guest is not repaired."""
     snapshots = guest.conf.snapshots if guest.conf else ()
     if len(snapshots) > 1 and all(snapshot.snaptime is None for snapshot in snapshots):
-        return pvefleet_step("List its snapshots", f"pvefleet snapshot.list --guests {guest.vmid}")
+        return pvefleet_step("List its snapshots", TaskCall("snapshot.list --guests", guest.vmid))
     name = max(snapshots, key=lambda snapshot: snapshot.snaptime or 0).name
-    start = " --start" if _starts_at_boot(facts, guest) else ""
-    command = f"{PROGRAM} snapshot.rollback {guest.vmid} {shlex.quote(name)}{start}"
+    start = ["--start"] if _starts_at_boot(facts, guest) else []
+    command = TaskCall("snapshot.rollback", guest.vmid, name, *start)
     if len(snapshots) == 1:
         return pvefleet_step("The rollback also removes the lock", command)
     return pvefleet_step("", command, condition="To roll back to the newest snapshot, which also removes the lock")
@@ -81,7 +80,7 @@ def _snapshot_finding(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot
             subject, message, evidence, guest=guest.vmid, snapshot=snapshot.name, node=guest.node
         )
     message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete, and {_why_stale(guest)}"
-    command = f"{PROGRAM} snapshot.delete {{guest}} {{snapshot}}"
+    command = TaskCall("snapshot.delete {guest} {snapshot}")
     fix: Fix = (
         pvefleet_step("Delete the snapshot (the command first checks that no task is using the guest)", command),
     )
@@ -113,4 +112,4 @@ def _then_start(facts: ClusterFacts, guest: Guest) -> Fix:
     condition = "Unless the onboot guest was stopped on purpose"
     if processes is None:
         condition = "It was not checked whether the onboot guest runs. If it is stopped, but not on purpose"
-    return (pvefleet_step("start it afterwards", f"pvefleet guest.start {guest.vmid}", condition=condition),)
+    return (pvefleet_step("start it afterwards", TaskCall("guest.start", guest.vmid), condition=condition),)

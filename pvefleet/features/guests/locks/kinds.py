@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.findings.snapshots import ROLLBACK_INTERRUPTED
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.advice.prerequisites import missing_nodes, return_of_nodes
 from pvefleet.model.cluster_health import is_pmxcfs_writable
@@ -39,7 +39,7 @@ class UnlockAdvice:
         conjunction: the word that introduces the condition.
     """
 
-    command: str
+    command: TaskCall
     condition: str = ""
     first: Fix = ()
     conjunction: str = "when"
@@ -48,14 +48,12 @@ class UnlockAdvice:
         """Return the steps that reach the *goal*."""
         text = goal if self.condition else goal[:1].upper() + goal[1:]
         condition = self.condition and f"{self.conjunction.capitalize()} {self.condition}"
-        return *self.first, pvefleet_step(text, f"pvefleet {self.command}", condition=condition)
+        return *self.first, pvefleet_step(text, self.command, condition=condition)
 
     @property
     def hint(self) -> str:
         """The advice as the end of a message."""
-        return (
-            f"{f'{self.conjunction} {self.condition}, ' if self.condition else ''}unlock it: {PROGRAM} {self.command}"
-        )
+        return f"{f'{self.conjunction} {self.condition}, ' if self.condition else ''}unlock it: {self.command}"
 
 
 def possible_task_nodes(facts: ClusterFacts, owner: str) -> list[str]:
@@ -74,6 +72,7 @@ def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
     """Return how to unlock a guest, and which nodes must respond first."""
     read = {node.name for node in facts.responding_nodes if running_tasks(node) is not None}
     unread = [name for name in possible_task_nodes(facts, guest.node) if name not in read]
+    unlock = TaskCall("guest.unlock", guest.vmid)
     owner_suffices = guest.lock in LOCAL_LOCKS
     missing = [name for name in unread if name == guest.node or not owner_suffices]
     down = {node.name for node in facts.nodes if not node.responded}.intersection(offline_nodes(facts))
@@ -82,7 +81,7 @@ def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
         condition = f"{', '.join(missing)} {'stays' if len(missing) == 1 else 'stay'} down"
         if not is_pmxcfs_writable(facts, node=guest.node).met:
             condition += f" and /etc/pve on {guest.node} is writable again"
-        return UnlockAdvice(f"guest.unlock {guest.vmid}", condition, conjunction="if")
+        return UnlockAdvice(unlock, condition, conjunction="if")
     offline = [name for name in missing_nodes(facts) if name in missing]
     first, condition = (return_of_nodes(facts, offline) if offline else ()), ""
     if missing:
@@ -90,6 +89,7 @@ def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
         condition = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} {state}"
     elif not is_pmxcfs_writable(facts, node=guest.node).met:
         condition = f"/etc/pve on {guest.node} is writable again"
-    reason = "will repeat the rollback" if needs_rollback(guest) else "no snapshot to roll back to"
-    accept = f" --accept {ROLLBACK_INTERRUPTED}='{reason}'" if guest.lock == "rollback" else ""
-    return UnlockAdvice(f"guest.unlock {guest.vmid}{accept}", condition, first)
+    if guest.lock == "rollback":
+        reason = "will repeat the rollback" if needs_rollback(guest) else "no snapshot to roll back to"
+        unlock = unlock.accepting(ROLLBACK_INTERRUPTED, reason)
+    return UnlockAdvice(unlock, condition, first)

@@ -10,6 +10,7 @@ from enum import Enum, auto
 from pvefleet.core.advice import Fix, accept_step, manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import TARGET_NOT_VERIFIED
+from pvefleet.core.task_call import TaskCall
 from pvefleet.model.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 
 _MAX_NAMED = 10
@@ -158,7 +159,7 @@ def doubt_findings(doubts: Mapping[int, Iterable[Doubt]], *, report: bool = Fals
     fix = (
         (
             manual_step("Run the command again"),
-            pvefleet_step("check it", "pvefleet cluster.check", condition="If the node is still slow"),
+            pvefleet_step("check it", TaskCall("cluster.check"), condition="If the node is still slow"),
         )
         if report
         else ()

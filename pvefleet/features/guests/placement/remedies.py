@@ -11,6 +11,7 @@ from dataclasses import replace
 from shlex import quote
 
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.cpu_models import required_cpu_flags
 from pvefleet.features.guests.locks.kinds import HIBERNATED, unlock_advice
@@ -31,7 +32,7 @@ UNSPECIFIC = (manual_step("Resolve the blocker that the plan shows for {guests}"
 _BY_NEED: Mapping[Need, Fix] = {
     Need.MEMORY: (
         manual_step("Free memory on {target} for {guests}, by shutting down guests that you can spare"),
-        pvefleet_step("List them", "pvefleet -H {target} guest.list"),
+        pvefleet_step("List them", TaskCall("-H {target} guest.list")),
     ),
     Need.POOL_SPACE: (
         manual_step("Free space in the ZFS pool of {target} for {guests}"),
@@ -59,10 +60,10 @@ _BY_NEED: Mapping[Need, Fix] = {
         native_step("On {node}", "qm set {vmid} --cpu {cpu_type}", node="{node}"),
     ),
     Need.QEMU_VERSION: (
-        pvefleet_step("Upgrade QEMU on {target} for {guests}", "pvefleet node.update {target} --plan"),
+        pvefleet_step("Upgrade QEMU on {target} for {guests}", TaskCall("node.update {target} --plan")),
     ),
     Need.PVE_VERSION: (
-        pvefleet_step("Upgrade Proxmox VE on {target} for {guests}", "pvefleet node.update {target} --plan"),
+        pvefleet_step("Upgrade Proxmox VE on {target} for {guests}", TaskCall("node.update {target} --plan")),
     ),
     Need.MEDIUM: (
         manual_step("Eject the disc in drive {name} of {guests}"),
@@ -74,7 +75,7 @@ _BY_NEED: Mapping[Need, Fix] = {
     ),
     Need.SNAPSHOT: (
         manual_step("Delete the snapshots of {guests}, which block its migration"),
-        pvefleet_step("List them", "pvefleet snapshot.list {vmid}"),
+        pvefleet_step("List them", TaskCall("snapshot.list {vmid}")),
     ),
     Need.LOCAL_DISK: (
         manual_step("Move disk {name} of {guests} to shared storage"),
@@ -100,12 +101,12 @@ _ON_OWN_NODE: Mapping[Need, Fix] = {
 _REPLICATE = (
     pvefleet_step(
         "Replicate {guests} to {target}, so that it can migrate live with its snapshots",
-        "pvefleet replication.create {vmid} {target}",
+        TaskCall("replication.create {vmid} {target}"),
     ),
 )
 _MIGRATE_OFFLINE = (
     manual_step("Plan a downtime for {guests}, which keeps its snapshots only in an offline migration"),
-    pvefleet_step("Then shut it down", "pvefleet guest.shutdown {vmid}"),
+    pvefleet_step("Then shut it down", TaskCall("guest.shutdown {vmid}")),
 )
 _HOST_FILE = (
     manual_step("Provide {name} on {target} for {guests}"),
@@ -193,7 +194,7 @@ def _common_cpu_type(facts: ClusterFacts, *nodes: str) -> str:
 
 def _lock_remedy(facts: ClusterFacts, guest: Guest) -> Fix:
     if guest.lock == HIBERNATED:
-        return (pvefleet_step("Resume {guests}, which is hibernated", f"pvefleet guest.resume {guest.vmid}"),)
+        return (pvefleet_step("Resume {guests}, which is hibernated", TaskCall("guest.resume", guest.vmid)),)
     if guest.has_running_task:
         return (
             manual_step("Wait for the task that has locked {guests}"),

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from shlex import join, quote
+from shlex import join
 
 from parsers.storage_cfg import Storage
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.placement.fit import Need, Obstacle
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -29,7 +29,7 @@ class NodeStorages:
         storage, where = self.defined.get(name), f"{key} is on storage {name}, which"
         if storage is None:
             fix = (
-                pvefleet_step("Look for its former definition", f"{PROGRAM} cluster.changes {quote(self.node)}"),
+                pvefleet_step("Look for its former definition", TaskCall("cluster.changes", self.node)),
                 manual_step(f"Define storage {name} again in /etc/pve/storage.cfg"),
             )
             return Obstacle(f"{where} is not defined", Need.STORAGE, (name,), fix)

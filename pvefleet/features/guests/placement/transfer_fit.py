@@ -120,7 +120,12 @@ def _login_failure(source: str, node: NodeFacts, login: NodeLogin) -> tuple[str,
     if networks and login.address not in networks.addresses:
         return f"{target} does not have that address, which pve-cluster took from /etc/hosts when it started", (
             manual_step(f"Correct the address of {node.pve_name} in /etc/hosts on {target}"),
-            native_step(f"Then publish the address, on {target}", "systemctl restart pve-cluster", node=target),
+            native_step(
+                f"Then publish the address, on {target}",
+                "systemctl restart pve-cluster",
+                node=target,
+                effect="restarts a unit",
+            ),
         )
     if f'Load key "{_KEY}": bad permissions' in error:
         protect = native_step(f"Protect the key on {source}", f"chmod 600 {_KEY}", node=source)

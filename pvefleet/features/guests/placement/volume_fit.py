@@ -14,9 +14,9 @@ from shlex import join
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.storage.naming import copied_name
 from pvefleet.core.storage.types import Backend, backend_of, is_local
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guests.needs import effective_options
@@ -100,7 +100,7 @@ def leftover_snapshots(facts: ClusterFacts, guest: Guest, name: str, disks: Mapp
         else:
             if is_snapshot_listed(facts, guest.node, volume, name):
                 text = "Show the command that removes the snapshot"
-                show = pvefleet_step(text, f"{PROGRAM} snapshot.orphans --guests {guest.vmid}")
+                show = pvefleet_step(text, TaskCall("snapshot.orphans --guests", guest.vmid))
                 yield Obstacle(f"an interrupted task has left the snapshot {name} of {key}", fix=(show,))
             continue
         if exists:
@@ -177,7 +177,7 @@ def missing_base_volumes(facts: ClusterFacts, place: JobPlace) -> Iterator[Obsta
         if base not in target.datasets and any(found.name == "__base__" for found in source.snapshots.get(base, ())):
             job = next((job.id for job in view.jobs if (job.guest, job.target) == (template, place.target)), "")
             task = f"replication.run {job}" if job else f"replication.create {template} {place.target}"
-            fix = (pvefleet_step(f"Replicate template {template} first, or make a full clone", f"{PROGRAM} {task}"),)
+            fix = (pvefleet_step(f"Replicate template {template} first, or make a full clone", TaskCall(task)),)
             yield Obstacle(f"{volume} is a linked clone, and {place.target} lacks its base volume", fix=fix)
 
 
@@ -212,13 +212,13 @@ def _nodes_with(facts: ClusterFacts, volumes: list[str]) -> list[str]:
 
 def _missing_volume(facts: ClusterFacts, guest: Guest, key: str, volume: str) -> Obstacle:
     why, storage = f"{key} needs {volume}, which does not exist on {guest.node}", volume.partition(":")[0]
-    backups = pvefleet_step("list the backups", f"pvefleet guest.backups {guest.vmid}", condition="If the disk is lost")
+    backups = pvefleet_step("list the backups", TaskCall("guest.backups", guest.vmid), condition="If the disk is lost")
     if holders := _nodes_with(facts, [volume]):
         copy = manual_step(f"Copy the volume to {guest.node} with pvesm export and pvesm import")
         show = native_step(f"Show it on {holders[0]}", f"pvesm list {storage} --vmid {guest.vmid}", node=holders[0])
         return Obstacle(f"{why}, but on {listed(holders)}", Need.VOLUME, fix=(copy, show))
     if unread := [node for node in _members(facts) if has_volume(facts, node, volume) is None]:
-        check = pvefleet_step(f"Check {listed(unread)}", "pvefleet cluster.status")
+        check = pvefleet_step(f"Check {listed(unread)}", TaskCall("cluster.status"))
         return Obstacle(f"{why}; {listed(unread)} could not be searched", Need.VOLUME, fix=(check, backups))
     text = f"Check on {guest.node} that the storage is mounted and that the volume was not renamed"
     return Obstacle(why, Need.VOLUME, fix=(native_step(text, f"pvesm list {storage}", node=guest.node), backups))
@@ -229,15 +229,15 @@ def _return_to(facts: ClusterFacts, guest: Guest, node: str) -> Fix:
     vmid, condition = guest.vmid, f"If the guest last ran on {node}"
     if replication_view(facts).jobs_of(vmid):
         # A move of the file would reverse the job, which could then overwrite a newer replica.
-        command = f"{PROGRAM} guest.switchover --guests {vmid} --to {node}"
+        command = TaskCall("guest.switchover --guests", vmid, "--to", node)
         return (pvefleet_step(f"Recover the guest from its replica on {node}", command),)
     names = node_names(facts)
     old, new = (f"/etc/pve/nodes/{names.in_cluster(name)}/{_DIRECTORIES[guest.type]}/" for name in (guest.node, node))
     text = f"move its configuration back, on {node}"
     move = native_step(text, join(("mv", "-n", f"{old}{vmid}.conf", new)), node=node, condition=condition)
-    start = pvefleet_step("Then start the guest", f"pvefleet guest.start {vmid}")
+    start = pvefleet_step("Then start the guest", TaskCall("guest.start", vmid))
     if not guest.ha_managed:
         return move, start
     text = "remove the HA resource, because HA cannot recover a guest without shared or replicated disks"
-    remove = pvefleet_step(text, f"pvefleet ha.remove {vmid}", condition=condition)
+    remove = pvefleet_step(text, TaskCall("ha.remove", vmid), condition=condition)
     return remove, replace(move, text=f"Then {move.text}", condition=""), start

@@ -23,6 +23,7 @@ from pvefleet.core.findings.replication import (
 from pvefleet.core.findings.storage import SHARING_NOT_CHECKED
 from pvefleet.core.formatting import count
 from pvefleet.core.storage.types import is_local_zfs
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.unknown_sharing import unknown_sharing_findings
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.replicas.jobs import ReplicationView
@@ -79,7 +80,7 @@ def volume_findings(
         ]
         message = f"guest {vmid} (job {names}) has volumes that cannot be replicated because they are not on local ZFS"
         snapshot = blocking[0].snapshot
-        delete = pvefleet_step("Delete the snapshot", f"pvefleet snapshot.delete {{subject}} {snapshot}")
+        delete = pvefleet_step("Delete the snapshot", TaskCall("snapshot.delete {subject}", snapshot))
         fix: Fix = (remark("Only a snapshot refers to the volume"), delete) if snapshot else ()
         move = _move_command(view, vmid, blocking[0])
         if move and (first := steps_before_move(view, vmid, blocking[0])):
@@ -127,7 +128,7 @@ def steps_before_move(view: ReplicationView, vmid: int, volume: Volume) -> Fix:
         steps.append(manual_step(text, condition=f"Before you move {volume.key}"))
     if _is_container(view, vmid):
         text = "shut it down for the move, and start it again afterwards"
-        steps.append(pvefleet_step(text, f"pvefleet guest.shutdown {vmid}", condition=f"If CT {vmid} is running"))
+        steps.append(pvefleet_step(text, TaskCall("guest.shutdown", vmid), condition=f"If CT {vmid} is running"))
     return tuple(steps)
 
 
@@ -166,7 +167,7 @@ def _unreplicated_findings(
             if target
             else (
                 remark("No other reachable node has this storage"),
-                pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
+                pvefleet_step("Check the nodes", TaskCall("cluster.nodes")),
             )
         )
         yield NOT_REPLICATED.finding(

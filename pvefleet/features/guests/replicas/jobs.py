@@ -12,7 +12,7 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.comments import withhold
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -85,9 +85,7 @@ def owner_of(view: ReplicationView, guest: int) -> str:
     if not view.guests.is_read:
         raise Refused("the guest list could not be read on any node")
     if guest not in view.guests.value:
-        raise UsageError(
-            f"guest {guest} does not exist", hint=pvefleet_step("list the guests", f"{PROGRAM} guest.list")
-        )
+        raise UsageError(f"guest {guest} does not exist", hint=pvefleet_step("list the guests", TaskCall("guest.list")))
     return view.guests.value[guest][0]
 
 

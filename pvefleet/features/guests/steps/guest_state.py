@@ -12,7 +12,7 @@ from functools import partial
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import count, listed
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.steps import Diagnosis, OnResume, VerificationStep
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -161,7 +161,7 @@ def stopped_guests_blocker(vmids: Sequence[int]) -> Blocker:
     """Return the ways on for a run that expects stopped guests to run. An operator may have stopped them on purpose."""
     if not vmids:
         return Blocker()
-    command = f"{PROGRAM} guest.start {','.join(map(str, vmids))}"
+    command = TaskCall("guest.start", ",".join(map(str, vmids)))
     start = pvefleet_step(f"start {format_vmids(vmids)}", command, condition="If the stop was not intended")
     return Blocker(tuple(vmids), lambda _facts: (start,))
 

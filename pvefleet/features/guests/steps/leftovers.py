@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pvefleet.core.advice import NextStep, pvefleet_step
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.steps import guest_marks
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
@@ -26,8 +26,8 @@ def guest_repairs(facts: ClusterFacts, *, promise: GuestPromise) -> Iterator[Nex
     if marked and guest_marks.lock_holding_tasks(facts, marked):
         return
     if vmid in dict(inventory.running_twice) or vmid in dict(inventory.running_unowned):
-        yield pvefleet_step(f"Find and stop the stray process of {label}", f"{PROGRAM} guest.list {vmid}")
+        yield pvefleet_step(f"Find and stop the stray process of {label}", TaskCall("guest.list", vmid))
     if marked and marked.conf and marked.conf.get("lock") == "migrate":
-        yield pvefleet_step(f"Remove the migrate lock of {label}", f"{PROGRAM} guest.unlock {vmid}")
+        yield pvefleet_step(f"Remove the migrate lock of {label}", TaskCall("guest.unlock", vmid))
     if promise.running and guest.state is GuestState.STOPPED:
-        yield pvefleet_step(f"Start {label}", f"{PROGRAM} guest.start {vmid}")
+        yield pvefleet_step(f"Start {label}", TaskCall("guest.start", vmid))

@@ -10,6 +10,7 @@ from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import database as kinds
 from pvefleet.core.formatting import count, listed
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.tree_program import guest_owners
 from pvefleet.facts.guests.listing import GUESTS
@@ -22,11 +23,13 @@ from pvefleet.model.unread_sources import fix_for_timeout
 
 NEWEST = "newest"
 """The value of ``--backup`` that selects the newest usable backup on the node."""
-_USE_PEERS = (pvefleet_step("Get the current database from the other nodes", "pvefleet node.repair-db {subject}"),)
-_REFRESH = (pvefleet_step("Restore the node's /etc/corosync/corosync.conf", "pvefleet cluster.refresh-node {subject}"),)
+_USE_PEERS = (pvefleet_step("Get the current database from the other nodes", TaskCall("node.repair-db {subject}")),)
+_REFRESH = (
+    pvefleet_step("Restore the node's /etc/corosync/corosync.conf", TaskCall("cluster.refresh-node {subject}")),
+)
 _ADD_TO_INVENTORY = (
     manual_step("Add {subject} to hosts.toml, so that it can be checked for signs of life"),
-    pvefleet_step("Then check the nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("Then check the nodes", TaskCall("cluster.nodes")),
 )
 
 

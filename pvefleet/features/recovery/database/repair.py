@@ -14,7 +14,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_runtime.programs import python_program
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
@@ -205,17 +205,17 @@ class RepairDatabase(Procedure[RepairPremise]):
             yield pvefleet_step(
                 "When another node returns, the database with the higher version replaces the other one. "
                 f"Before you change /etc/pve on {self.node} alone, read",
-                f"{PROGRAM} runbook.show lost-quorum",
+                TaskCall("runbook.show lost-quorum"),
             )
         if outcome.premise.holds_guests:
             yield remark(
                 "The guests may have changed since the backup, so they are held. node.restore without a backup "
                 "compares a node's guests with the disks that exist, and releases those that match. It needs quorum"
             )
-            yield suggest(f"{PROGRAM} node.restore {self.node}")
+            yield suggest(TaskCall("node.restore", self.node))
         elif not outcome.premise.was_running:
             text = f"Check that the guests of {self.node} have started"
-            yield pvefleet_step(text, f"{PROGRAM} -H {self.node} guest.list")
+            yield pvefleet_step(text, TaskCall("-H", self.node, "guest.list"))
 
     def lanes(self, premise: RepairPremise) -> Iterator[Lane]:
         """Yield one step, because SSH logins may fail between stopping and starting pmxcfs."""

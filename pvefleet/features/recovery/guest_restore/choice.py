@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -20,7 +19,7 @@ from pvefleet.core.findings.guest_restore import (
 )
 from pvefleet.core.findings.restore_points import SECOND_STORAGE_FIX
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.archive_configs import ArchiveConfig, ArchiveDisk
 from pvefleet.facts.backup.backups import RESTORE_POINTS, KeyState, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
@@ -37,7 +36,7 @@ from pvefleet.model.guests.inventory import guest_inventory
 READS = frozenset({GUESTS, GUEST_CONFIGS, BACKUP_JOBS, RESTORE_POINTS}) | hold.READS
 _RETRY_FIX = (
     manual_step("Run the command again"),
-    pvefleet_step("check it", "pvefleet cluster.check", condition="If the storage is still slow"),
+    pvefleet_step("check it", TaskCall("cluster.check"), condition="If the storage is still slow"),
 )
 
 # Run journals are copied to every node and workstation, so they get no free text, in which passwords are common.
@@ -268,13 +267,13 @@ def _key_finding(point: RestorePoint) -> Finding:
 
 def _verification_fix(point: RestorePoint, options: RestoreOptions) -> Fix:
     """Return the alternatives to an older backup. The server keeps a failed state until the next verification."""
-    command = f"{PROGRAM} guest.restore {shlex.join(options.arguments_for(point.vmid, archive=point.volid))}"
+    command = TaskCall("guest.restore", *options.arguments_for(point.vmid, archive=point.volid))
     return (
         manual_step(
             "verify the snapshot again on the backup server",
             condition="If a later backup has uploaded the damaged data again",
         ),
-        pvefleet_step("", f"{command} --no-verify", condition="To try the restore anyway"),
+        pvefleet_step("", command.plus("--no-verify"), condition="To try the restore anyway"),
     )
 
 
@@ -285,16 +284,16 @@ def _unreadable_finding(
     arguments = options.arguments_for(point.vmid, before=point.taken)
     if copies:
         arguments = options.arguments_for(point.vmid, archive=copies[0].volid)
-        fix: Fix = (pvefleet_step(f"Restore the copy on {copies[0].storage}", "pvefleet guest.restore {arguments}"),)
+        fix: Fix = (pvefleet_step(f"Restore the copy on {copies[0].storage}", TaskCall("guest.restore {arguments}")),)
     elif previous is None:
         fix = (
             remark("The guest has no older backup"),
-            pvefleet_step("Check the backup storages", "pvefleet guest.backups {subject}"),
+            pvefleet_step("Check the backup storages", TaskCall("guest.backups {subject}")),
         )
     else:
         fix = (
             pvefleet_step(
-                f"Restore the previous backup, from {format_time(previous)}", "pvefleet guest.restore {arguments}"
+                f"Restore the previous backup, from {format_time(previous)}", TaskCall("guest.restore {arguments}")
             ),
         )
     return BACKUP_UNREADABLE.finding(str(point.vmid), message, fix=fix, arguments=arguments)

@@ -11,8 +11,8 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
 from pvefleet.core.formatting import listed
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.storage.types import is_local_zfs, is_shared
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.facts.backup import takeovers
 from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
@@ -139,18 +139,16 @@ class _Planner:
         self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
     ) -> None:
         view, held, nodes = replication_view(facts), held_guests(facts).or_none, cluster_nodes(facts)
-        hint = suggest(f"{PROGRAM} cluster.status")
+        hint = suggest(TaskCall("cluster.status"))
         if why := checks.why_cluster_is_not_ready(facts):
             raise Refused(f"cannot restore guests: {why}", hint=hint)
         has_ha = any(node[GUEST_CONFIGS].ha.is_read for node in nodes)
         if not view.storages.is_read or view.file is None or held is None or not has_ha:
             unread = "the storages, replication jobs, HA resources or held guests"
-            raise Refused(
-                f"cannot restore guests: {unread} could not be read", hint=suggest(f"{PROGRAM} cluster.check")
-            )
+            raise Refused(f"cannot restore guests: {unread} could not be read", hint=suggest(TaskCall("cluster.check")))
         if options.source and not other_site.takeover_records(facts).is_read:
             unread = f"the records in {takeovers.DIRECTORY} could not be read"
-            raise Refused(f"cannot restore guests: {unread}", hint=suggest(f"{PROGRAM} cluster.check"))
+            raise Refused(f"cannot restore guests: {unread}", hint=suggest(TaskCall("cluster.check")))
         self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
         self._view, self._held, self.storages = view, held, view.storages.value
         self._guests = guests_by_vmid(facts)

@@ -18,6 +18,7 @@ from pvefleet.core.findings.restore_points import (
     SECOND_STORAGE_FIX,
 )
 from pvefleet.core.formatting import count, listed, named, selector_for
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.archive_configs import ArchiveConfig
 from pvefleet.facts.backup.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -35,7 +36,7 @@ _GUEST_NAME = re.compile(r"[A-Za-z][A-Za-z0-9.-]*")
 _SHORT_FINGERPRINT = 23
 _REACH_NODE = (
     remark("Backups on the local storages of {node} need that node"),
-    pvefleet_step("Check the nodes", "pvefleet cluster.nodes"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.nodes")),
 )
 _SET_PASSWORD = (
     native_step(

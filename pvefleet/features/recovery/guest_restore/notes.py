@@ -11,6 +11,7 @@ from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, s
 from pvefleet.core.findings.rescue import failback_command, salvage_command
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.backup.archive_configs import DiskContent
@@ -75,7 +76,7 @@ def restore_advice(
         yield from leftover_notes(facts, guests, key)
     if outcome.undone:
         text = "guests that were already restored are kept; check them, and their holds"
-        yield pvefleet_step(text, f"{PROGRAM} cluster.status")
+        yield pvefleet_step(text, TaskCall("cluster.status"))
     if outcome.applied:
         yield from kept_notes(guests, key)
         yield from next_steps(guests, backups)
@@ -154,17 +155,17 @@ def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBack
         yield pvefleet_step(
             f"replication job {listed(jobs)} stays disabled, because its target may have old volumes; once "
             "they are saved",
-            f"{PROGRAM} replication.enable {jobs[0] if len(jobs) == 1 else 'JOB'}",
+            TaskCall("replication.enable", jobs[0] if len(jobs) == 1 else "JOB"),
         )
     if ignored := [guest.vmid for guest in released if KEEP_HA in guest.keep_held]:
         yield pvefleet_step(
             f"HA still ignores {format_vmids(ignored)}; once replication works and HA may start the guests",
-            f"{PROGRAM} ha.set {_selector(ignored)} --state started",
+            TaskCall("ha.set", _selector(ignored), "--state", "started"),
         )
     templates = {vmid for vmid, backup in backups.items() if ("template", "1") in backup.options}
     if stopped := [guest.vmid for guest in guests if not guest.start and guest.original not in templates]:
         yield pvefleet_step(
-            "", f"{PROGRAM} guest.start {_selector(stopped)}", condition="to start the guests that are stopped"
+            "", TaskCall("guest.start", _selector(stopped)), condition="to start the guests that are stopped"
         )
 
 
@@ -219,17 +220,16 @@ def leftover_step(facts: ClusterFacts, guest: RestoredGuest, volume: str) -> Nex
     return deletion.step("delete it", situation=f"{restore} has left the volume {volume}, which may be incomplete")
 
 
-def command_for_damaged_backup(backup: ChosenBackup, options: RestoreOptions) -> str:
+def command_for_damaged_backup(backup: ChosenBackup, options: RestoreOptions) -> TaskCall:
     """Return the command that restores the previous backup or, if there is none, that lists the backup storages."""
     if backup.previous is None:
-        return f"{PROGRAM} guest.backups {backup.listed_vmid}"
+        return TaskCall("guest.backups", backup.listed_vmid)
     return options.command_for(backup.listed_vmid, before=backup.taken)
 
 
-def command_to_start_held(vmids: Sequence[int], options: RestoreOptions) -> str:
+def command_to_start_held(vmids: Sequence[int], options: RestoreOptions) -> TaskCall:
     """Return the command that checks the other cluster again, and then starts and releases the guests."""
-    statements = (f" --off {shlex.quote(f'{node}={how}')}" for node, how in options.off)
-    return f"{PROGRAM} guest.start {_selector(vmids)}{''.join(statements)}"
+    return TaskCall("guest.start", _selector(vmids)).stating_off(options.off)
 
 
 def describe_taken_over(decision: Decision, facts: ClusterFacts) -> str:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
 from pvefleet.core.inventory import Standby
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 
 NAME = "guest.restore"
 DEFAULT_PARALLEL = 2
@@ -94,9 +93,9 @@ class RestoreOptions:
         pairs = [*values.items(), *(("--off", f"{node}={how}") for node, how in self.off)]
         return (str(vmid), *self.source_arguments, *(word for pair in pairs if pair[1] for word in pair))
 
-    def command_for(self, vmid: int, *, before: int) -> str:
+    def command_for(self, vmid: int, *, before: int) -> TaskCall:
         """Return the command line for :meth:`arguments_for`."""
-        return f"{PROGRAM} guest.restore {shlex.join(self.arguments_for(vmid, before=before))}"
+        return TaskCall("guest.restore", *self.arguments_for(vmid, before=before))
 
 
 def format_time(seconds: int) -> str:

@@ -23,6 +23,7 @@ from pvefleet.core.findings.unexplained_data import UNEXPLAINED_DISKS
 from pvefleet.core.formatting import listed, span
 from pvefleet.core.statements import off_option
 from pvefleet.core.storage.types import is_local_zfs
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.archive_configs import DiskContent
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
@@ -66,7 +67,7 @@ _DEVICE = re.compile(r"(?:hostpci|usb|serial|parallel|dev)[0-9]+")
 _NOT_ATTACHED = ("unused", "vmstate")
 _SLOW_NODE_FIX = (
     manual_step("Run the command again"),
-    pvefleet_step("check it", "pvefleet cluster.check", condition="If the node is still slow"),
+    pvefleet_step("check it", TaskCall("cluster.check"), condition="If the node is still slow"),
 )
 _COPY_REPLICA_FIX = (
     native_step(
@@ -77,17 +78,20 @@ _COPY_REPLICA_FIX = (
 )
 _NODE_DOWN_FIX = (
     manual_step("Make sure that {node} is powered off, then add " + off_option("{node}")),
-    pvefleet_step("Show the signs of life", "pvefleet node.evidence {node}"),
+    pvefleet_step("Show the signs of life", TaskCall("node.evidence {node}")),
 )
 _FORMER_NODE_FIX = (
     manual_step("Make sure that the former member {node} is not running the guest"),
     manual_step("Move the guest's configuration file from /etc/pve/nodes/{node} to the directory of a cluster member"),
-    pvefleet_step("Then run the restore again. Check the guest's new node", "pvefleet guest.list {subject}"),
+    pvefleet_step("Then run the restore again. Check the guest's new node", TaskCall("guest.list {subject}")),
 )
-_NODE_UNREAD_FIX = (manual_step("Restore access to {node}"), pvefleet_step("Check the nodes", "pvefleet cluster.nodes"))
+_NODE_UNREAD_FIX = (
+    manual_step("Restore access to {node}"),
+    pvefleet_step("Check the nodes", TaskCall("cluster.nodes")),
+)
 _PMXCFS_FIX = (
     manual_step("Repair pmxcfs on {node} first"),
-    pvefleet_step("Show the cause and its fix", "pvefleet cluster.status"),
+    pvefleet_step("Show the cause and its fix", TaskCall("cluster.status")),
 )
 _TASK_FIX = (
     manual_step("Wait until the task has ended"),
@@ -96,7 +100,7 @@ _TASK_FIX = (
 _FAILOVER_FIX = (
     pvefleet_step(
         "",
-        "pvefleet guest.failover {lost} --guests {subject}",
+        TaskCall("guest.failover {lost} --guests {subject}"),
         condition="To start the guest with its newer data instead",
     ),
 )

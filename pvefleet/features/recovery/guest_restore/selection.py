@@ -12,7 +12,7 @@ from pvefleet.core.findings.guest_restore import DELETED_GUESTS_SKIPPED
 from pvefleet.core.findings.standby import SOURCE_BACKUPS_MISSING, SOURCE_GUESTS_UNKNOWN
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.backups import RESTORE_POINTS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup.other_site import SiteGuests, link_of
@@ -34,7 +34,7 @@ def selected_vmids(
     """
     inventory, selector, held = guest_inventory(facts), parse(options.guests), held_guests(facts).or_none
     if not inventory.known or (options.held and held is None):
-        raise Refused("no node returned the list of guests and their holds", hint=suggest(f"{PROGRAM} cluster.status"))
+        raise Refused("no node returned the list of guests and their holds", hint=suggest(TaskCall("cluster.status")))
     ranges = [term for term in selector.terms if term.kind is TermKind.RANGE]
     backed_up = _backed_up(facts, options)
     named = {vmid for vmid in backed_up if any(term.first <= vmid <= term.last for term in ranges)}

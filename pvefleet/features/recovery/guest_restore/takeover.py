@@ -14,6 +14,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.standby import MAPPING_MISSING, VMID_COLLISION
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.facts.backup.archive_configs import ArchiveDisk
 from pvefleet.facts.backup.takeovers import DIRECTORY, Takeover
@@ -40,12 +41,12 @@ _WRITE_RECORD = """\
 _HOLD_FIRST = (
     pvefleet_step(
         "shut it down and hold it",
-        "pvefleet -H @{here} guest.shutdown {subject} --hold-for {site}",
+        TaskCall("-H @{here} guest.shutdown {subject} --hold-for {site}"),
         condition="To replace it with the other cluster's backup",
     ),
 )
 _REPLACE_INSTANCE = (
-    pvefleet_step("restore it under that VMID", "pvefleet guest.restore {arguments}", condition="If it is stopped"),
+    pvefleet_step("restore it under that VMID", TaskCall("guest.restore {arguments}"), condition="If it is stopped"),
 )
 
 

@@ -13,7 +13,7 @@ from pvefleet.cli.views.present import present_note
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import BRIDGE_NAME, STORAGE_ID, Standby
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -44,7 +44,9 @@ def parse_source(
         return None
     if name == fleet.cluster:
         standby = next(iter((*fleet.standby_names, *fleet.other_cluster_names)), "STANDBY")
-        hint = pvefleet_step("select its standby", f"{PROGRAM} -H @{standby} guest.restore @all --from {name} --plan")
+        hint = pvefleet_step(
+            "select its standby", TaskCall("-H", f"@{standby}", "guest.restore", "@all", "--from", name, "--plan")
+        )
         raise UsageError(f"the command acts on {name} itself, so it cannot restore from {name}", hint=hint)
     if backups and not STORAGE_ID.fullmatch(backups):
         raise UsageError(f"--backups {backups} is not a valid storage ID")

@@ -12,7 +12,7 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings import guest_restore, restore_tests
 from pvefleet.core.findings.catalogue import kind_by_code, kinds_in
 from pvefleet.core.formatting import duration, listed, named, span
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
@@ -76,7 +76,7 @@ class RunRestoreTests(Procedure[Premise]):
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         if outcome.done and (source := self.request.options.source):
-            yield suggest(f"{PROGRAM} runbook.drill --lost {source.source}")
+            yield suggest(TaskCall("runbook.drill --lost", source.source))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from (finding for finding in self.request.choice.remarks if finding.severity is not Severity.INFO)

@@ -13,7 +13,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guest_restore import VMID_IN_USE
 from pvefleet.core.findings.restore_tests import NO_NODE_FOR_TEST, TEMPLATES_NOT_TESTED, TEST_MAY_FILL_STORAGE
 from pvefleet.core.formatting import listed, size
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.room import ROOM
@@ -113,13 +113,13 @@ def decide_tests(facts: ClusterFacts, request: TrialRequest, accepted: Collectio
 
 def _required_storages(facts: ClusterFacts, request: TrialRequest) -> Mapping[str, Storage]:
     """Return the cluster's storages. Raise Refused if no test is possible, or the facts cannot tell."""
-    view, records, hint = replication_view(facts), recorded_tests(facts), f"{PROGRAM} cluster.status"
+    view, records, hint = replication_view(facts), recorded_tests(facts), TaskCall("cluster.status")
     if why := checks.why_cluster_is_not_ready(facts):
         raise Refused(f"cannot test a restore: {why}", hint=hint)
     has_ha = any(node[GUEST_CONFIGS].ha.is_read for node in cluster_nodes(facts))
     if not view.storages.is_read or view.file is None or records is None or not has_ha:
         unread = "the storages, replication jobs, HA resources or earlier tests"
-        raise Refused(f"cannot test a restore: {unread} could not be read", hint=suggest(f"{PROGRAM} cluster.check"))
+        raise Refused(f"cannot test a restore: {unread} could not be read", hint=suggest(TaskCall("cluster.check")))
     for backup in request.choice.backups:
         if backup.vmid in records.newer_format:
             raise Refused(f"a newer pvefleet has recorded the tests of guest {backup.vmid}", hint="upgrade pvefleet")

@@ -12,6 +12,7 @@ from pvefleet.core.findings import node_restore as kinds
 from pvefleet.core.findings.evidence import SIGN_OF_LIFE
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_name import node_name
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.recovery.backup.contents import DATABASE, Backup, HostFiles, describe_secrets
@@ -34,7 +35,7 @@ _SETTINGS_FILE = re.compile(r"etc/pve/(?!priv/).*(?:\.cfg|\.conf|\.fw|\.cron|/co
 """Selects the omitted files that the plan names. The list on the node has all of them."""
 _POWER_OFF = (
     manual_step("Power the old server off, and keep it off"),
-    pvefleet_step("Then check what responds", "pvefleet cluster.nodes"),
+    pvefleet_step("Then check what responds", TaskCall("cluster.nodes")),
 )
 _SSH_RESPONDED = (
     UnreachableReason.HOST_KEY_CHANGED,
@@ -143,14 +144,14 @@ def _cluster_findings(situation: Situation, stated_off: Collection[str]) -> Iter
             f"{source.name} still has the cluster's configuration, but its corosync or pmxcfs is not running",
             fix=(
                 manual_step("Repair {subject} first, so that the restored node can join it"),
-                pvefleet_step("Show its state", "pvefleet cluster.status"),
+                pvefleet_step("Show its state", TaskCall("cluster.status")),
             ),
         )
     for pve_name, peer in situation.peers.items():
         if peer is None:
             fix: Fix = (
                 manual_step("Add {subject} to hosts.toml, even if it no longer exists"),
-                pvefleet_step("Then check", "pvefleet cluster.nodes"),
+                pvefleet_step("Then check", TaskCall("cluster.nodes")),
             )
             yield kinds.MEMBER_UNACCOUNTED.finding(pve_name, f"cluster member {pve_name} is not in hosts.toml", fix=fix)
         else:
@@ -162,7 +163,7 @@ def _cluster_findings(situation: Situation, stated_off: Collection[str]) -> Iter
             message = f"{other.name} has {format_vmids(taken)}, which the backup would restore a second time"
             fix = (
                 manual_step("Use a newer backup, or join the host as a new node"),
-                pvefleet_step("List the guests", "pvefleet guest.list"),
+                pvefleet_step("List the guests", TaskCall("guest.list")),
             )
             yield kinds.MEMBER_UNACCOUNTED.finding(other.name, message, fix=fix)
 
@@ -174,7 +175,7 @@ def _peer_findings(situation: Situation, peer: NodeFacts, stated_off: Collection
             message = f"{name} is running and is not a fresh installation: {_why_not_fresh(peer)}"
             fix: Fix = (
                 manual_step("Repair {subject}, or power it off and add --off"),
-                pvefleet_step("Show its state", "pvefleet cluster.status"),
+                pvefleet_step("Show its state", TaskCall("cluster.status")),
             )
             yield kinds.MEMBER_UNACCOUNTED.finding(name, message, fix=fix)
     elif has_ssh_responded(peer):
@@ -182,7 +183,7 @@ def _peer_findings(situation: Situation, peer: NodeFacts, stated_off: Collection
         fix = (
             pvefleet_step(
                 "trust its new host key",
-                "pvefleet cluster.trust {subject} --reinstalled",
+                TaskCall("cluster.trust {subject} --reinstalled"),
                 condition="If {subject} was reinstalled",
             ),
         )
@@ -192,7 +193,7 @@ def _peer_findings(situation: Situation, peer: NodeFacts, stated_off: Collection
     elif name not in inputs.powered_off and inputs.needs_bmc:
         fix = (
             pvefleet_step(
-                "The policy in hosts.toml requires the confirmation of a BMC", "pvefleet node.power {subject} off"
+                "The policy in hosts.toml requires the confirmation of a BMC", TaskCall("node.power {subject} off")
             ),
         )
         yield kinds.MEMBER_UNACCOUNTED.finding(name, f"no BMC has confirmed that {name} is off", fix=fix)
@@ -213,7 +214,7 @@ def _installation_findings(situation: Situation) -> Iterator[Finding]:
         if situation.mode is Mode.HOST_ONLY:
             fix = (
                 manual_step("Install the host again with the name of the node"),
-                pvefleet_step("Then check", "pvefleet cluster.nodes"),
+                pvefleet_step("Then check", TaskCall("cluster.nodes")),
             )
             yield kinds.NOT_FRESH.finding(node.name, f"the host is named {hostname}, not {node.pve_name}", fix=fix)
         else:
@@ -296,7 +297,7 @@ def _guest_findings(situation: Situation, added: Collection[int]) -> Iterator[Fi
             f"the cluster no longer has {format_vmids(deleted)}",
             fix=(
                 manual_step("add --guests", condition="To restore their configurations"),
-                pvefleet_step("List their backups", "pvefleet guest.backups {guests}"),
+                pvefleet_step("List their backups", TaskCall("guest.backups {guests}")),
             ),
             guests=",".join(map(str, deleted)),
         )

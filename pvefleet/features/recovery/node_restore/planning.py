@@ -10,6 +10,7 @@ from parsers.errors import ParseError
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -248,7 +249,7 @@ def _jobs_to_disable(situation: Situation, restored: Sequence[NodeFacts]) -> tup
     jobs = source[REPLICATION_CONFIG].jobs.or_none
     if jobs is None:
         raise Refused(
-            f"the replication jobs could not be read on {source.name}", hint=suggest(f"{PROGRAM} cluster.check")
+            f"the replication jobs could not be read on {source.name}", hint=suggest(TaskCall("cluster.check"))
         )
     return tuple(
         job.id

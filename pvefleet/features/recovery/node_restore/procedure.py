@@ -13,8 +13,8 @@ from pvefleet.core.findings.node_restore import DISKS_NOT_VERIFIED, GUEST_OPTION
 from pvefleet.core.findings.standby import STANDBY_NOT_CHECKED
 from pvefleet.core.findings.unexplained_data import DATA_NOT_COMPARED
 from pvefleet.core.formatting import listed, selector_for
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import NOT_STORED
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, SafetyCritical, Traits
@@ -126,10 +126,10 @@ class RestoreNode(Procedure[RestorePremise]):
         if situation.is_fresh and not self.backup:
             raise UsageError(
                 f"{self.node} is a fresh installation, so a backup is required",
-                hint=suggest(f"{PROGRAM} node.restore {self.node} BACKUP"),
+                hint=suggest(TaskCall("node.restore", self.node, "BACKUP")),
             )
         if unread := next(situation.unread_sources(), ""):
-            raise Refused(f"cannot restore {self.node}: {unread}", hint=suggest(f"{PROGRAM} cluster.check"))
+            raise Refused(f"cannot restore {self.node}: {unread}", hint=suggest(TaskCall("cluster.check")))
         return situation
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -178,12 +178,12 @@ class RestoreNode(Procedure[RestorePremise]):
             raise Refused(
                 f"/etc/pve on {self.node} is not writable, so its guests cannot be released",
                 hint=pvefleet_step(
-                    "restore more nodes until the cluster has quorum, or see", f"{PROGRAM} cluster.status"
+                    "restore more nodes until the cluster has quorum, or see", TaskCall("cluster.status")
                 ),
             )
         if self.backup:
             has_holds = any(awaits_verification(facts, vmid) for vmid in situation.owners)
-            hint: Fix = (suggest(f"{PROGRAM} node.restore {self.node}"),) if has_holds else ()
+            hint: Fix = (suggest(TaskCall("node.restore", self.node)),) if has_holds else ()
         else:
             hint = way_forward.first_action(facts, situation.comparison, node=self.node, accepted=self._accepted.doubts)
         raise NothingToDo(f"{self.node} has no held guest that can be released", hint=hint)
@@ -243,10 +243,10 @@ class RestoreNode(Procedure[RestorePremise]):
         if premise.mode is not Mode.FINISH:
             yield remark(f"The replaced files are in {DIRECTORY}/replaced on {self.node}")
         if premise.mode is Mode.HOST_ONLY:
-            yield pvefleet_step(f"{self.node} is standalone. To join it", f"{PROGRAM} cluster.join {self.node}")
+            yield pvefleet_step(f"{self.node} is standalone. To join it", TaskCall("cluster.join", self.node))
         elif not premise.will_have_quorum:
             yield manual_step(f"{self.node} has no quorum yet, so its guest services stay off. Restore the next node")
-            again = f"{PROGRAM} node.restore {self.node}"
+            again = TaskCall("node.restore", self.node)
             yield pvefleet_step("run", again, condition="If quorum returns in another way")
 
 
@@ -259,7 +259,7 @@ def _guest_advice(premise: RestorePremise, facts: ClusterFacts, name: str) -> It
         yield pvefleet_step(
             f"Replication {'stays' if config else 'may still be'} disabled for {listed(disabled)}, because the old "
             "disks on the target may have unreplicated data. Save it before you enable these jobs",
-            f"{PROGRAM} guest.salvage {premise.finishing[0] if len(premise.finishing) == 1 else 'NODE'}",
+            TaskCall("guest.salvage", premise.finishing[0] if len(premise.finishing) == 1 else "NODE"),
         )
     if premise.kept_jobs:
         yield remark(
@@ -271,14 +271,14 @@ def _guest_advice(premise: RestorePremise, facts: ClusterFacts, name: str) -> It
     if released := [guest.vmid for guest in premise.guests if guest.vmid not in held]:
         yield remark(f"Released {format_vmids(released)}")
     if stopped := [vmid for vmid, _ in premise.starts if vmid in released]:
-        yield pvefleet_step("Start the guests that start at boot", f"{PROGRAM} guest.start {selector_for(stopped)}")
+        yield pvefleet_step("Start the guests that start at boot", TaskCall("guest.start", selector_for(stopped)))
     kept = [vmid for vmid in sorted(held) if awaits_verification(facts, vmid)]
     if premise.unconfigured:
         yield remark(f"Without a configuration: {format_vmids(premise.unconfigured)}")
     if premise.will_have_quorum and (kept or premise.unconfigured or premise.mode is Mode.REBUILD):
         if kept:
             yield remark(f"Still held: {format_vmids(kept)}")
-        command = f"{PROGRAM} node.restore {name}"
+        command = TaskCall("node.restore", name)
         condition = "When all nodes and storages are back" if premise.mode is not Mode.FINISH else ""
         text = "compare the guests with their disks and backups"
         yield pvefleet_step(text if condition else text.capitalize(), command, condition=condition)

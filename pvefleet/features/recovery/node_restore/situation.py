@@ -15,7 +15,7 @@ from parsers.ip_addr import Interface
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES, RESTORE_STATE, RestoreState
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -118,13 +118,13 @@ class Situation:
                 hint=pvefleet_step(
                     "if the new installation has another address, add it to the node's alternatives in "
                     "hosts.toml. To trust its new host key",
-                    f"{PROGRAM} cluster.trust {name} --reinstalled",
+                    TaskCall("cluster.trust", name, "--reinstalled"),
                 ),
             )
         state = state_of(self.node)
         if state is None or not self.node[NETWORK].interfaces.is_read:
             raise Refused(
-                f"cannot restore {name}: its state could not be read", hint=suggest(f"{PROGRAM} cluster.check")
+                f"cannot restore {name}: its state could not be read", hint=suggest(TaskCall("cluster.check"))
             )
         self.state = state
         self.host: HostFiles | None = self.backup.hosts.get(self.node.pve_name) if self.backup else None
@@ -266,7 +266,7 @@ class Situation:
         owned = self.source.guests_owned.or_none
         if owned is None:
             raise Refused(
-                f"the list of guests could not be read on {self.source.name}", hint=suggest(f"{PROGRAM} cluster.status")
+                f"the list of guests could not be read on {self.source.name}", hint=suggest(TaskCall("cluster.status"))
             )
         return {guest.vmid: (guest.node, guest.type) for guest in owned.guests}
 

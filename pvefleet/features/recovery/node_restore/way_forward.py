@@ -19,7 +19,7 @@ from pvefleet.core.advice import (
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node_restore import DISKS_NOT_VERIFIED
 from pvefleet.core.formatting import selector_for
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison.advice import NOT_DESTROYED, move_config
@@ -76,7 +76,7 @@ def _fix_for_lost_disks(facts: ClusterFacts, comparison: Comparison, guest: Gues
     taken = next((point.taken for point in backups.by_vmid.get(vmid, ()) if point.is_usable), 0)
     replica = max(comparison.volumes.get(vmid, ()), key=lambda volume: volume.replicated_at, default=None)
     if replica and replica.replicated_at > taken:
-        command = f"{PROGRAM} guest.switchover --guests {vmid} --to {replica.node}"
+        command = TaskCall("guest.switchover --guests", vmid, "--to", replica.node)
         text = "Start the guest from its replica, which is newer than any backup"
         return (_unless_destroyed(facts, (vmid,), pvefleet_step(text, command)),)
     if taken:
@@ -84,12 +84,12 @@ def _fix_for_lost_disks(facts: ClusterFacts, comparison: Comparison, guest: Gues
     return (
         remark(f"No backup of guest {vmid} was found"),
         manual_step(f"destroy the guest, or end its hold with guest.start {vmid} --discard", condition="If it is lost"),
-        pvefleet_step("check the backup storages", f"{PROGRAM} guest.backups {vmid}", condition="Otherwise"),
+        pvefleet_step("check the backup storages", TaskCall("guest.backups", vmid), condition="Otherwise"),
     )
 
 
 def _restore_step(facts: ClusterFacts, vmids: Collection[int]) -> NextStep:
-    command = f"{PROGRAM} guest.restore {selector_for(vmids)} --held"
+    command = TaskCall("guest.restore", selector_for(vmids), "--held")
     return _unless_destroyed(facts, vmids, pvefleet_step("Restore from the newest backup", command))
 
 
@@ -126,7 +126,7 @@ def first_action(facts: ClusterFacts, comparison: Comparison, *, node: str, acce
         return next_steps(unread[0].advice, unread[0].code)
     verified = (guest for guest in held if not problems[guest.vmid] and guest.vmid not in incomplete)
     if ready := next((guest.node for guest in verified if guest.node != node), ""):
-        return (suggest(f"{PROGRAM} node.restore {ready}"),)
+        return (suggest(TaskCall("node.restore", ready)),)
     first = min(findings, key=_needs_decision, default=None)
     if first is None:
         return ()
