@@ -159,7 +159,8 @@ class Outcomes:
         test = self._tests.setdefault(report.nodeid, {"outcome": "passed", "seconds": 0.0, "repeat": repeat})
         test["seconds"] += report.duration
         if report.failed or test["outcome"] == "passed":
-            test["outcome"] = report.outcome
+            # pytest reports an expected failure as skipped.
+            test["outcome"] = "passed" if report.skipped and hasattr(report, "wasxfail") else report.outcome
         if self._code and report.when == "teardown":
             code, seconds = self._code.of_test(report.nodeid), round(test["seconds"], 2)
             Attempt(self._option.suite, report.nodeid, code, test["outcome"], seconds, time.time()).store()

@@ -281,6 +281,16 @@ def test_the_gate_lists_a_retried_lab_test_and_fails_a_skipped_one(
 
 
 @pytest.mark.usefixtures("small_gate")
+@pytest.mark.parametrize("expression", ["not attempt('a')", "1 / (attempt('a') - 1) < 0"], ids=["at once", "retried"])
+def test_the_gate_counts_an_expected_failure_on_a_lab_as_passed(expression: str) -> None:
+    write_tests(a=("", "True"), sampled=("lab xfail(strict=True,raises=AssertionError)", expression))
+
+    assert runner.main(["gate"]) == 0
+    before = attempts()
+    assert (runner.main(["gate"]), attempts()) == (0, before)
+
+
+@pytest.mark.usefixtures("small_gate")
 def test_a_failure_in_the_soak_is_pinned_and_then_fails_the_gate() -> None:
     tests = {"a": ("", "True"), "sampled": ("lab", "attempt('sampled')"), "good": ("lab", "attempt('good')")}
     write_tests(**tests, bad=("lab", "not attempt('bad')"))
