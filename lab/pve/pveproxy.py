@@ -11,6 +11,7 @@ import signal
 import socket
 from typing import TYPE_CHECKING
 
+from . import forking
 from .layout import API_PORT, ETC_PVE
 
 if TYPE_CHECKING:
@@ -35,6 +36,7 @@ def main(_argv: list[str]) -> int:
 
     signal.signal(signal.SIGHUP, reread)
     with socket.create_server(("", API_PORT), backlog=_BACKLOG) as listener:
+        forking.detach()
         # Import the server only at the first connection, because many lab nodes never receive one.
         select.select([listener], [], [])
         from .membership.api import server

@@ -195,13 +195,49 @@ ExecStartPre=/usr/bin/python3 -ISB /usr/lib/pvelab/main.py storage_vm.service wa
 """,
 }
 
-# The emulated PID 1 has the effect of these files built in.
+_FORKING = """\
+[Unit]
+After={after}
+
+[Service]
+Type=forking
+PIDFile=/run/{name}.pid
+"""
+_IDLE_DAEMON = """\
+RemainAfterExit=no
+ExecStart=
+ExecStart=/bin/sh -c 'sleep infinity & echo $! >"$PIDFILE"'
+"""
+# Without quorum, the start of pveproxy takes 80 s. The LRM, the guests and the scheduler are queued behind it.
+_STARTS_AFTER = {
+    "pvedaemon": ("corosync",),
+    "pvestatd": (),
+    "pve-firewall": (),
+    "pveproxy": ("ssh",),
+    "pve-ha-crm": ("pvedaemon",),
+    "pve-ha-lrm": ("pvedaemon", "pveproxy"),
+    "pvescheduler": ("pve-guests",),
+}
+
+
+def _daemon_drop_in(name: str) -> str:
+    """Return the type of a Proxmox VE daemon, and the part of its order that the unit file lacks."""
+    text = _FORKING.format(name=name, after=" ".join(f"{unit}.service" for unit in _STARTS_AFTER[name]))
+    if f"{name}.service" in _STUBS:
+        text += _IDLE_DAEMON
+    if name == "pvedaemon":
+        text += "Restart=on-failure\n"
+    return text
+
+
+# The files that only real systemd gets. The emulated PID 1 has no job queue, and has the other effects built in.
 SYSTEMD_UNITS = {
+    **{f"{name}.service.d/00-systemd.conf": _daemon_drop_in(name) for name in _STARTS_AFTER},
     # Without real-time priority, corosync moves to the root control group, and its messages then belong to no unit.
     "corosync.service.d/systemd.conf": "[Service]\nProtectControlGroups=yes\n",
     "pve-guests.service.d/systemd.conf": """\
 [Unit]
-After=pveproxy.service pve-ha-crm.service pve-ha-lrm.service
+After=pveproxy.service pvestatd.service pve-firewall.service pve-ha-crm.service pve-ha-lrm.service
 
 [Service]
 Type=oneshot

@@ -7,6 +7,8 @@ import os
 import sys
 import time
 
+from lab.pve import forking
+
 NODE_JSON = "/etc/pvelab/node.json"
 USAGE_FILES = ("resources.cfg", "crm_commands", "manager_status")
 POLL_SECONDS = 5.0
@@ -16,6 +18,7 @@ def main(argv: list[str]) -> int:
     """Run the daemon named by the program name. On a spare node, first wait until HA is used."""
     with open(NODE_JSON) as file:  # noqa: PTH123 - pathlib would be most of what is loaded
         spare = '"spare": true' in file.read()
+    forking.detach()
     while spare and not _is_used():
         time.sleep(POLL_SECONDS)
     daemon = os.path.basename(sys.argv[0]).replace("watchdog-mux", "watchdog").replace("pve-ha-", "")  # noqa: PTH119

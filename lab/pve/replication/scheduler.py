@@ -7,7 +7,7 @@ import sys
 import syslog
 import time
 
-from lab.pve import cfs, locking
+from lab.pve import cfs, forking, locking
 from lab.pve.cfs import CommandError
 from lab.pve.layout import NodeSettings
 
@@ -21,6 +21,7 @@ def main(_argv: list[str]) -> int:
     settings = NodeSettings.load()
     period = max(1.0, _MINUTE * settings.scale / settings.haste)
     worker = 0
+    forking.detach()
     while True:
         time.sleep(period - time.time() % period)
         if worker and os.waitpid(worker, os.WNOHANG) == (0, 0):
