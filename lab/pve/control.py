@@ -91,6 +91,8 @@ class Control:
         unit = self._init.load(name)
         if unit is None:
             return {"missing": True}
+        if isinstance(unit, Unit) and (operation == "restart" or unit.active in ("inactive", "failed")):
+            unit.restarts = 0
         try:
             if operation == "start":
                 await self._init.start(name)

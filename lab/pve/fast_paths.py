@@ -9,8 +9,8 @@ from __future__ import annotations
 from .layout import LOG_DIR, NODE_JSON, UNIT_STATES, ZFS_DIR
 from .unitfiles import UNIT_DIRS
 
-# `is-active` is answered from PID 1's state files, which do not cover containers. A unit without a state file has not
-# been started since this boot, unless its name is an alias (a symlink).
+# `is-active` and one form of `show` are answered from PID 1's state files, which do not cover containers. A unit
+# without a state file has not been started since this boot, unless its name is an alias (a symlink).
 _SYSTEMCTL = """\
 known() {
   [ $# -gt 1 ] && [ "$1" = is-active ] && shift || return
@@ -31,7 +31,23 @@ known() {
     [ "$state" != active ] || code=0
   done
 }
-output='' quiet='' code=4
+shown() {
+  [ "${1-} ${2-} ${3-}" = "show -p Id,ActiveState,Job,NRestarts,ActiveEnterTimestampMonotonic,UnitFileState" ] || return
+  shift 3
+  for unit; do
+    unit=$unit.service state=inactive restarts=0 since=0 enablement=disabled
+    [ -f "/usr/lib/systemd/system/$unit" ] && [ ! -L "/etc/systemd/system/$unit" ] || return
+    [ ! -r "$states/$unit" ] || { read -r state && read -r restarts since; } <"$states/$unit" || return
+    [ ! -L "/etc/systemd/system/multi-user.target.wants/$unit" ] || enablement=enabled
+    blocks="${blocks:+$blocks\\n}NRestarts=$restarts\\nId=$unit\\nActiveState=$state\\nUnitFileState=$enablement\\n"
+    blocks="${blocks}ActiveEnterTimestampMonotonic=$since\\nJob=\\n"
+  done
+}
+output='' quiet='' code=4 blocks=''
+if shown "$@"; then
+  printf "$blocks"
+  exit
+fi
 if known "$@"; then
   [ -n "$quiet" ] || printf "$output"
   exit "$code"

@@ -13,6 +13,11 @@ def format_timestamp(epoch: float) -> str:
     return time.strftime("%a %Y-%m-%d %H:%M:%S %Z", time.localtime(epoch)) if epoch else ""
 
 
+def monotonic_microseconds(epoch: float) -> int:
+    """Return the uptime at a time of this boot, or 0 for 0."""
+    return int((time.clock_gettime(time.CLOCK_BOOTTIME) - time.time() + epoch) * 1e6) if epoch else 0
+
+
 def properties(name: str, state: dict[str, Any] | None) -> dict[str, str]:
     """Convert a unit's state to systemd's properties. A *state* of None means that the unit does not exist."""
     if state is None:
@@ -40,6 +45,8 @@ def properties(name: str, state: dict[str, Any] | None) -> dict[str, str]:
         "UnitFileState": "transient" if state["transient"] else unitfiles.enablement(state["name"]),
         "Transient": "yes" if state["transient"] else "no",
         "ActiveEnterTimestamp": format_timestamp(state["started_at"]),
+        "ActiveEnterTimestampMonotonic": str(monotonic_microseconds(state["started_at"])),
+        "Job": "",
         "InactiveEnterTimestamp": format_timestamp(state["ended_at"]),
     }
     if "target" in state:

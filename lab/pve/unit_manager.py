@@ -12,6 +12,7 @@ from pathlib import Path
 from . import journal, unitfiles
 from .layout import INVOCATIONS, UNIT_STATES
 from .process_exit import Exit
+from .properties import monotonic_microseconds
 from .scope import Scope
 from .timer import Timer
 from .unit import Host, StartError, Unit
@@ -140,7 +141,7 @@ class Init:
 
         A transient unit is unloaded after a clean exit. With --collect, it is also unloaded after a failure.
         """
-        _write_unit_state(unit.name, unit.active)
+        _write_unit_state(unit.name, unit.active, f"{unit.restarts} {monotonic_microseconds(unit.started_at)}")
         link_invocation(unit.name, unit.active)
         if unit.transient and (unit.active == "inactive" or (unit.collect and unit.active == "failed")):
             asyncio.get_running_loop().call_soon(self._forget, unit)
@@ -276,8 +277,8 @@ def link_invocation(unit: str, active: str) -> None:
         link.symlink_to(os.urandom(16).hex())
 
 
-def _write_unit_state(unit: str, active: str) -> None:
-    """Write a unit's state file atomically."""
+def _write_unit_state(unit: str, active: str, history: str = "0 0") -> None:
+    """Write a unit's state file atomically. *history* is its number of restarts and the time of its last start."""
     new = UNIT_STATES / f".{unit}"
-    new.write_text(f"{active}\n")
+    new.write_text(f"{active}\n{history}\n")
     new.rename(UNIT_STATES / unit)

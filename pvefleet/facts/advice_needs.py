@@ -21,7 +21,7 @@ from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import HOST_RESOURCES, ROOM, STORAGE_ERRORS, STORAGE_STATES
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
-from pvefleet.facts.host.services import UNIT_JOURNALS
+from pvefleet.facts.host.services import BOOT_SECONDS, LOOP_JOURNALS, UNIT_JOURNALS, UNIT_STATES
 from pvefleet.facts.isolation import ISOLATION
 from pvefleet.facts.pve.ha import HA, HA_RECOVERIES
 from pvefleet.facts.pve.node_logins import NODE_LOGINS, TRANSFER_NETWORKS
@@ -130,6 +130,16 @@ def _has_an_ha_node_crashed(facts: ClusterFacts) -> bool:
     )
 
 
+def _has_a_restart_loop(facts: ClusterFacts) -> bool:
+    states = ((node, seen.or_else({})) for node in facts.nodes if (seen := node.get(UNIT_STATES)))
+    return any(unit.is_looping(node.machine.or_none) for node, units in states for unit in units.values())
+
+
+def _lacks_corosync_after_a_boot(facts: ClusterFacts) -> bool:
+    machines = (node.machine.or_none for node in facts.nodes if node.quorum.problem and node.conf_running_file.is_read)
+    return any(machine.uptime < BOOT_SECONDS for machine in machines if machine)
+
+
 REPAIR_JOB = AdviceNeed((NODE_LOGINS, TRANSFER_NETWORKS, GUESTS, GUEST_CONFIGS, ZFS), _has_a_failing_job)
 REPAIR_START = AdviceNeed(
     (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES, GUEST_TASKS), _has_a_failed_start
@@ -148,10 +158,12 @@ FIND_OLD_VOLUMES = AdviceNeed((LOCAL_VOLUMES, ZFS, REPLICATION), _may_have_old_v
 FIND_RECOVERED_GUESTS = AdviceNeed((HA_RECOVERIES, GUEST_CONFIGS, TASK_HISTORY), _has_an_ha_node_crashed)
 RECONNECT_NODE = AdviceNeed((ISOLATION,))
 START_SERVICE = AdviceNeed((UNIT_JOURNALS,))
+END_RESTART_LOOP = AdviceNeed((LOOP_JOURNALS,), _has_a_restart_loop)
+WAIT_FOR_COROSYNC = AdviceNeed((UNIT_STATES,), _lacks_corosync_after_a_boot)
 RUN_A_CHANGE = AdviceNeed((RUNS,))
 NEEDS = (
     *(POWER_ON_NODE, START_UNLOCKED_GUEST, RECONNECT_NODE, START_SERVICE, RUN_A_CHANGE),
     *(REPAIR_JOB, REPAIR_START, REPAIR_MIGRATION, REPAIR_BACKUP, REPAIR_STORAGE, SALVAGE_DATA, CONFIRM_OWED_GUEST),
-    *(FIND_OLD_VOLUMES, FIND_RECOVERED_GUESTS),
+    *(FIND_OLD_VOLUMES, FIND_RECOVERED_GUESTS, END_RESTART_LOOP, WAIT_FOR_COROSYNC),
 )
 IN_FIRST_POLL = frozenset(section for need in NEEDS if need.occurs is None for section in need.sections)

@@ -1,11 +1,15 @@
-"""Recordings up to release 0.5.0 have text where the sources now ask for JSON. Both must remain readable."""
+"""Recordings of earlier releases have other sources and formats, and must remain readable."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 import pytest
 
+from pvefleet.facts.host.services import UNIT_STATES, UnitStatus
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.replay.older_outputs import current_form
+from pvefleet.facts.replay.older_outputs import current_form, with_unit_states
 from pvefleet.facts.section import PollAnswers
 from pvefleet.facts.sources import Answer
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
@@ -49,3 +53,39 @@ def test_a_current_output_is_not_converted(source: str) -> None:
 
     assert output
     assert current_form(source, output) == output
+
+
+def unit_states(outputs: dict[str, str], exit_: int = 0) -> Seen[Mapping[str, UnitStatus]]:
+    answers = {source: Answer(exit_, text.encode(), b"") for source, text in outputs.items()}
+    return UNIT_STATES.parse(PollAnswers(with_unit_states(answers), 0.0, 0.0))
+
+
+@pytest.mark.parametrize("state", ["active", "failed"])
+def test_the_output_of_is_active_becomes_unit_states(state: str) -> None:
+    outputs = {"units": f"{state}\n" + "inactive\n" * 6, "ha-units": "active\nfailed\ninactive\n"}
+
+    states = {unit: status.active_state for unit, status in unit_states(outputs).value.items()}
+
+    assert (states["corosync"], states["pvestatd"], states["pve-ha-crm"]) == (state, "inactive", "failed")
+    assert "pveproxy" not in states
+
+
+@pytest.mark.parametrize(("uptime", "is_queued"), [(50, True), (900, False)])
+def test_stopped_daemons_and_their_journals_become_unit_states(uptime: int, is_queued: bool) -> None:
+    failure = "1.5 pve01 systemd[1]: pve-firewall.service: Failed with result 'exit-code'."
+    outputs = {
+        "machine": f"pve01\n{'0' * 32}\n{uptime}.25 10.00\n",
+        "stopped-daemons": "pveproxy\npvescheduler\n",
+        "unit-journals": f"unit pveproxy\nunit pve-firewall\n{failure}\n",
+    }
+
+    units = unit_states(outputs).value
+
+    assert (units["pvedaemon"].active_state, units["pve-firewall"].active_state) == ("active", "failed")
+    assert units["pveproxy"].is_queued is is_queued
+    assert units["pvescheduler"].is_disabled
+
+
+def test_unit_states_that_were_not_read_stay_unknown() -> None:
+    assert unit_states({"ha-units": ""}, exit_=124).kind is ProblemKind.TIMED_OUT
+    assert unit_states({"stopped-daemons": ""}, exit_=124).kind is ProblemKind.NOT_READ

@@ -62,7 +62,8 @@ RING_IDS_DIFFER = Kind(
 JUST_BOOTED = Kind(
     "QUO-W-0005",
     "node has just booted",
-    "Corosync on the node is still starting or has not yet found the other nodes. This takes a few seconds.",
+    "The node's services are still starting. Corosync needs a few seconds to find the other nodes. HA can need three "
+    "minutes, because the CRM waits for the lock of the previous master.",
     pvefleet_step("Check again in a minute", TaskCall("cluster.status")),
     pvefleet_step("find its cause", TaskCall("node.why {subject}"), condition="If the reboot was not planned"),
     acceptable=True,

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from parsers import corosync_cmapctl
 from parsers.corosync_cmapctl import KnetLink, knet_links
 from parsers.errors import ParseError
+from pvefleet.facts.host.services import STATES_SOURCE, UnitStatus, parse_unit_states
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source
@@ -69,14 +71,13 @@ class HealthFacts:
     corosync_version: Seen[str]
     authkey: Seen[str]
     names: Seen[tuple[ResolvedName, ...]]
-    units: Seen[tuple[tuple[str, str], ...]]
+    units: Seen[Mapping[str, UnitStatus]]
     trouble: Seen[LinkTrouble]
     knet: Seen[tuple[KnetLink, ...]]
     key_files: Seen[tuple[str, ...]]
     synchronised: Seen[bool]
 
 
-UNITS = ("corosync", "pve-cluster", "pve-ha-crm", "pve-ha-lrm", "pvescheduler", "pvestatd", "watchdog-mux")
 _CONF_INVALID = 8
 _TIME = re.compile(r"(\d+\.\d+) ")
 _LINK = re.compile(r"host: (\d+) link: (\d+) is (down|up)")
@@ -133,7 +134,7 @@ SOURCES = (
     COROSYNC_VERSION,
     AUTHKEY,
     NAMES,
-    Source("units", f"systemctl is-active {' '.join(UNITS)}; true", 4),
+    STATES_SOURCE,
     Source("corosync-log", _LINK_MESSAGES, 5),
     Source("knet", "corosync-cmapctl -m stats", 3),
     Source("key-files", _KEY_FILES, 4),
@@ -149,7 +150,7 @@ def parse_health(answers: Answers) -> HealthFacts:
         corosync_version=corosync_version(answers),
         authkey=authkey(answers),
         names=names(answers),
-        units=answers.read("units", "systemctl is-active", _units),
+        units=parse_unit_states(answers),
         trouble=answers.read("corosync-log", "journalctl -u corosync", _trouble),
         knet=answers.read("knet", "corosync-cmapctl -m stats", lambda text: knet_links(corosync_cmapctl.read(text))),
         key_files=answers.read("key-files", "sshd -T", _key_files),
@@ -230,13 +231,6 @@ def _names(text: str) -> tuple[ResolvedName, ...]:
         raise ParseError("getent", "expected a hostname on each line", excerpt=text[:80])
     unique = {name: ResolvedName(name, tuple(addresses)) for name, *addresses in rows}
     return tuple(unique.values())
-
-
-def _units(text: str) -> tuple[tuple[str, str], ...]:
-    states = text.split()
-    if len(states) != len(UNITS):
-        raise ParseError("systemctl is-active", f"expected {len(UNITS)} states", excerpt=text[:80])
-    return tuple(zip(UNITS, states, strict=True))
 
 
 def _trouble(text: str) -> LinkTrouble:

@@ -1,6 +1,7 @@
-"""Which services of a node are not running, and the end of their journals. A healthy node starts no program for this.
+"""What systemd reports about the services of Proxmox VE, and the end of the journals of those that are down.
 
-systemd keeps a link in /run/systemd/units for each unit from its start until it has stopped or failed.
+The states take one ``systemctl`` call for each poll. A healthy node starts no program for the journals: systemd keeps a
+link in /run/systemd/units for each unit from its start until it has stopped or failed.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
+from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
@@ -17,17 +19,36 @@ from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 
 WEB_DAEMONS = ("pvedaemon", "pveproxy", "pvestatd")
 SCHEDULER = "pvescheduler"
-_UNITS = "/run/systemd/units"
+HA_DAEMONS = ("watchdog-mux", "pve-ha-crm", "pve-ha-lrm")
+UNITS = ("corosync", "pve-cluster", *WEB_DAEMONS, SCHEDULER, "pve-firewall", *HA_DAEMONS)
+"""The units whose state is read."""
+BOOT_SECONDS = 300.0
+"""For so long after a boot, a service may wait for the units before it, and a CRM for the lock of the old master."""
+_INVOCATIONS = "/run/systemd/units"
 _WANTED = "/etc/systemd/system/multi-user.target.wants"
 _MAX_UNITS, _MAX_LINES = 16, 40
+_LOOP_RESTARTS, _STABLE_SECONDS = 3, 30.0
+_ACTIVE_STATES = {
+    **{state: state for state in ("active", "activating", "deactivating", "inactive", "failed")},
+    **dict.fromkeys(("reloading", "refreshing"), "active"),
+}
 
-_READ_STOPPED = f"""\
-[ -d {_UNITS} ] || return 0
-for unit in {" ".join(WEB_DAEMONS)}; do [ -L {_UNITS}/invocation:$unit.service ] || echo $unit; done
-[ -L {_UNITS}/invocation:{SCHEDULER}.service ] || [ -L {_WANTED}/{SCHEDULER}.service ] || echo {SCHEDULER}
+_SHOW = f"systemctl show -p Id,ActiveState,Job,NRestarts,ActiveEnterTimestampMonotonic,UnitFileState {' '.join(UNITS)}"
+STATES_SOURCE = Source("unit-states", _SHOW, 4)
+_PRINT_JOURNAL = f"""\
+  echo "unit $unit"
+  lines=$(journalctl -q --no-pager -b -u "$unit" -n {_MAX_LINES} -o short-unix) || exit
+  printf '%s\\n' "$lines" | grep -a '^[0-9]' | {WITHOUT_OPTIONS}"""
+_READ_LOOP_JOURNALS = f"""\
+states=$({_SHOW}) || exit
+for unit in $(printf '%s\\n\\n' "$states" | awk -F= '$1 == "Id" {{ id = $2 }} $1 == "NRestarts" {{ restarts = $2 }}
+  !NF {{ if (restarts >= {_LOOP_RESTARTS}) print id; restarts = 0 }}'); do
+  unit=${{unit%.service}}
+{_PRINT_JOURNAL}
+done
 """
 _READ_JOURNALS = f"""\
-[ -d {_UNITS} ] || exit 0
+[ -d {_INVOCATIONS} ] || exit 0
 set -- pve-cluster {" ".join(WEB_DAEMONS)} pvescheduler
 [ ! -e /etc/corosync/corosync.conf ] || set -- "$@" corosync
 [ ! -L {_WANTED}/corosync-qdevice.service ] || set -- "$@" corosync-qdevice
@@ -39,10 +60,8 @@ done
 stopped=0
 for unit; do
   unit=${{unit%.service}}
-  [ ! -L "{_UNITS}/invocation:$unit.service" ] && [ $((stopped += 1)) -le {_MAX_UNITS} ] || continue
-  echo "unit $unit"
-  lines=$(journalctl -q --no-pager -b -u "$unit" -n {_MAX_LINES} -o short-unix) || exit
-  printf '%s\\n' "$lines" | grep -a '^[0-9]' | {WITHOUT_OPTIONS}
+  [ ! -L "{_INVOCATIONS}/invocation:$unit.service" ] && [ $((stopped += 1)) -le {_MAX_UNITS} ] || continue
+{_PRINT_JOURNAL}
 done
 """
 _ENTRY = re.compile(r"(\d{1,12}\.\d+) \S+ (\S+?)(?:\[\d+\])?: (.*)")
@@ -57,18 +76,56 @@ class JournalEntry:
     message: str
 
 
-def parse_stopped_daemons(answers: Answers) -> Seen[tuple[str, ...]]:
-    """Return those of :data:`WEB_DAEMONS` that are neither running nor starting.
+@dataclass(frozen=True, slots=True)
+class UnitStatus:
+    """The properties of one unit. Decisions use :mod:`pvefleet.model.services` instead.
 
-    Procedures stop the scheduler for a time, so it is included only if it is also disabled.
+    Attributes:
+        active_state: active, activating, deactivating, inactive or failed.
+        restarts: how often systemd has restarted the unit since it was started by a boot or a command.
+        active_since: the uptime at which the unit last became active.
     """
 
-    def parse(text: str) -> tuple[str, ...]:
-        if not set(text.split()) <= {*WEB_DAEMONS, SCHEDULER}:
-            raise ParseError(_UNITS, "expected unit names", excerpt=text[:80])
-        return tuple(text.split())
+    active_state: str
+    has_job: bool
+    restarts: int
+    active_since: float
+    is_disabled: bool
 
-    return answers.read("stopped-daemons", _UNITS, parse)
+    @property
+    def is_queued(self) -> bool:
+        """Whether the unit waits for its turn to start. ``systemctl is-active`` calls such a unit inactive."""
+        return self.has_job and self.active_state in ("inactive", "failed")
+
+    def is_looping(self, machine: Machine | None) -> bool:
+        """Check that systemd keeps restarting the unit, and that the unit has not stayed active since."""
+        if self.restarts < _LOOP_RESTARTS:
+            return False
+        if self.active_state == "active":
+            return machine is not None and abs(machine.uptime - self.active_since) < _STABLE_SECONDS
+        return self.has_job or self.active_state in ("activating", "deactivating")
+
+
+def parse_unit_states(answers: Answers) -> Seen[Mapping[str, UnitStatus]]:
+    """Return the status of each of :data:`UNITS`. An older recording has only some of them."""
+    return answers.read(STATES_SOURCE.name, "systemctl show", _parse_states)
+
+
+def _parse_states(text: str) -> Mapping[str, UnitStatus]:
+    units = {}
+    for block in text.strip().split("\n\n"):
+        shown = dict(line.partition("=")[::2] for line in block.splitlines())
+        try:
+            units[shown["Id"].removesuffix(".service")] = UnitStatus(
+                active_state=_ACTIVE_STATES[shown["ActiveState"]],
+                has_job=bool(shown.get("Job")),
+                restarts=int(shown.get("NRestarts", 0)),
+                active_since=int(shown.get("ActiveEnterTimestampMonotonic", 0)) / 1e6,
+                is_disabled=shown.get("UnitFileState", "").startswith(("disabled", "masked")),
+            )
+        except (KeyError, ValueError):
+            raise ParseError("systemctl show", "expected a unit in a known state", excerpt=block[:80]) from None
+    return units
 
 
 def parse_unit_journals(answers: Answers) -> Seen[Mapping[str, tuple[JournalEntry, ...]]]:
@@ -89,13 +146,15 @@ def _parse_journals(text: str) -> Mapping[str, tuple[JournalEntry, ...]]:
     return journals
 
 
-STOPPED_DAEMONS = ParsedSection(
-    "stopped-daemons",
-    (Source("stopped-daemons", _READ_STOPPED, 2, quick=True, inline=True),),
-    parse_stopped_daemons,
-    notes_only=True,
-)
+UNIT_STATES = ParsedSection("stopped-daemons", (STATES_SOURCE,), parse_unit_states, notes_only=True)
 UNIT_JOURNALS = ParsedSection(
     "unit-journals", (Source("unit-journals", _READ_JOURNALS, 4),), parse_unit_journals, notes_only=True
 )
 """A report that requests this section quotes the journal in each finding about a service that is down."""
+LOOP_JOURNALS = ParsedSection(
+    "loop-journals",
+    (Source("loop-journals", _READ_LOOP_JOURNALS, 4),),
+    lambda answers: answers.read("loop-journals", "the journals of restarting services", _parse_journals),
+    notes_only=True,
+)
+"""The journals of the units that systemd has restarted repeatedly. Such a unit has its link most of the time."""

@@ -25,6 +25,7 @@ from parsers.lrm_status import LrmStatus
 from parsers.manager_status import ManagerStatus
 from pvefleet.core import perl_text
 from pvefleet.core.node_runtime.scripts import shell_script
+from pvefleet.facts.host.services import STATES_SOURCE, UnitStatus, parse_unit_states
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import CAN_LIST, PRINT_CLOCK, Answers, Source
@@ -103,15 +104,6 @@ class Watchdog:
 
 
 @dataclass(frozen=True, slots=True)
-class HaUnits:
-    """The systemd state of the HA services, such as ``active``, ``inactive`` or ``failed``."""
-
-    watchdog_mux: str
-    crm: str
-    lrm: str
-
-
-@dataclass(frozen=True, slots=True)
 class RunningMigration:
     """A migration in progress on a node. *since* is its start in seconds since the epoch by the node's clock."""
 
@@ -153,7 +145,7 @@ class HaFacts:
     clock: float
     files: Seen[HaFiles]
     watchdog: Seen[Watchdog]
-    units: Seen[HaUnits]
+    units: Seen[Mapping[str, UnitStatus]]
     moving: Seen[tuple[RunningMigration, ...]]
     failovers: Seen[tuple[HaFailover, ...]] | None = None
     failing_migrations: tuple[FailingMigration, ...] = ()
@@ -198,14 +190,13 @@ if [ -n "$text" ]; then printf %s "$text$line"; else cat /var/log/pve/tasks/acti
 SOURCES = (
     Source("ha-files", _FILES, 5, needs_pmxcfs=True, quick=True, inline=True),
     Source("ha-watchdog", _WATCHDOG, 2, quick=True, inline=True),
-    Source("ha-units", "systemctl is-active watchdog-mux pve-ha-crm pve-ha-lrm", 4),
+    STATES_SOURCE,
     Source("ha-tasks", _TASKS, 2, quick=True, inline=True),
 )
 _READ_RECOVERIES = "journalctl -q --no-pager -u pve-ha-crm --since=-30days -g 'recover service' -r -o short-unix"
 HISTORY_SOURCES = (Source("ha-journal", f"{_READ_RECOVERIES} -n 5", 4),)
 _RECOVERIES = Source("ha-recoveries", f"{_READ_RECOVERIES} -n 2000", 4)
 
-_INACTIVE, _NO_UNIT = 3, 4
 _LOOP_FAILURES, _LOOP_SECONDS = 3, 300
 _MIGRATION_TYPES = frozenset({"qmigrate", "vzmigrate"})
 _RECOVERED = re.compile(
@@ -220,7 +211,7 @@ def parse_ha(answers: Answers, *, history: bool) -> HaFacts:
         clock=answers.ended,
         files=files(answers),
         watchdog=answers.read("ha-watchdog", "/run/watchdog-mux.active", _watchdog),
-        units=answers.read("ha-units", "systemctl is-active watchdog-mux", _units, exits=(0, 1, _INACTIVE, _NO_UNIT)),
+        units=parse_unit_states(answers),
         moving=answers.read(
             "ha-tasks", "/var/log/pve/tasks/active", _running_migrations, absent=("No such file or directory",)
         ),
@@ -343,13 +334,6 @@ def _watchdog(text: str) -> Watchdog:
     driver = next((line.strip() for line in more if not line.startswith("module ")), "")
     module = next((line.removeprefix("module ").strip("\"' ") for line in more if line.startswith("module ")), "")
     return Watchdog(state == "armed", driver, module)
-
-
-def _units(text: str) -> HaUnits:
-    states = text.split()
-    if len(states) != 3:
-        raise ParseError("ha-units", "expected the state of three units", excerpt=text[:80])
-    return HaUnits(*states)
 
 
 def _running_migrations(text: str) -> tuple[RunningMigration, ...]:

@@ -10,12 +10,18 @@ from datetime import datetime
 from typing import Any
 
 from pvefleet.facts.guests.pending_imports import IMPORT_COMMANDS
+from pvefleet.facts.host.services import BOOT_SECONDS, HA_DAEMONS, SCHEDULER, STATES_SOURCE, WEB_DAEMONS
 from pvefleet.facts.pve.ssh_journal import REASON
+from pvefleet.facts.sources import Answer
 
 POOLS_OF_PAUSED_VMS = "pools-of-paused-vms"
 _PVESM_ROW = re.compile(r"(?m)^((\S+?):\S+) +(\S+) +backup +(?:~?(\d+)|-) +(\d+) *$")
 _TIME_IN_VOLID = re.compile(r"(?:/vzdump-|:backup/)(qemu|lxc|vm|ct)[-/]\d+[-/]([-\d_T:]{19})(Z$|\.)")
 _END_OF_SCRIPT = "\n@probe 0 script\n"
+_IS_ACTIVE_UNITS = {
+    "units": ("corosync", "pve-cluster", "pve-ha-crm", "pve-ha-lrm", "pvescheduler", "pvestatd", "watchdog-mux"),
+    "ha-units": HA_DAEMONS,
+}
 
 
 def current_sections(names: Collection[str], sources: Collection[str]) -> set[str]:
@@ -34,6 +40,47 @@ def current_form(source: str, output: bytes) -> bytes:
     if source not in _CONVERTERS:
         return output
     return _CONVERTERS[source](output.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+
+
+def with_unit_states(answers: dict[str, Answer]) -> dict[str, Answer]:
+    """Return one node's *answers* with the states of its units, which up to 0.6.0 were spread over several sources."""
+    if STATES_SOURCE.name in answers:
+        return answers
+    shown = _states_without_systemctl(answers)
+    for source, units in _IS_ACTIVE_UNITS.items():
+        if answer := answers.get(source):
+            states = answer.stdout.decode(errors="replace").split()
+            if answer.timed_out or len(states) != len(units):
+                return answers | {STATES_SOURCE.name: answer}
+            for unit, state in zip(units, states, strict=True):
+                shown.setdefault(unit, {})["ActiveState"] = state
+    blocks = (
+        f"Id={unit}.service\n" + "".join(f"{key}={value}\n" for key, value in properties.items())
+        for unit, properties in shown.items()
+    )
+    return answers | {STATES_SOURCE.name: Answer(0, "\n".join(blocks).encode(), b"")} if shown else answers
+
+
+def _states_without_systemctl(answers: dict[str, Answer]) -> dict[str, dict[str, str]]:
+    """Return the properties that follow from the list of stopped daemons and from the journals of stopped units."""
+    texts = {
+        source: answer.stdout.decode(errors="replace")
+        for source in ("stopped-daemons", "unit-journals", "machine")
+        if (answer := answers.get(source)) and answer.exit == 0
+    }
+    stopped = texts.get("stopped-daemons", "").split()
+    journals = dict(part.partition("\n")[::2] for part in f"\n{texts.get('unit-journals', '')}".split("\nunit ")[1:])
+    uptime = re.search(r"(?m)^(\d+)\.\d+ ", texts.get("machine", ""))
+    is_booting = uptime is not None and int(uptime[1]) < BOOT_SECONDS
+    shown = {unit: {"ActiveState": "active"} for unit in WEB_DAEMONS if "stopped-daemons" in texts}
+    for unit in (*stopped, *journals):
+        journal = journals.get(unit, "").strip()
+        shown[unit] = {
+            "ActiveState": "failed" if "Failed with result" in journal.rpartition(": Started ")[2] else "inactive",
+            "Job": "1" if is_booting and not journal and unit in WEB_DAEMONS else "",
+            "UnitFileState": "disabled" if unit == SCHEDULER and unit in stopped else "",
+        }
+    return shown
 
 
 def _backups(text: str) -> str:

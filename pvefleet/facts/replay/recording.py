@@ -35,7 +35,7 @@ from pvefleet.facts.guests import configs as guest_configs
 from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.facts.pve.fingerprint import fingerprint
 from pvefleet.facts.replay import file_limits as limits
-from pvefleet.facts.replay.older_outputs import current_form, current_sections
+from pvefleet.facts.replay.older_outputs import current_form, current_sections, with_unit_states
 from pvefleet.facts.replay.redaction import Redactor
 from pvefleet.facts.section import Section, all_sections
 from pvefleet.facts.sources import Answer, Answers
@@ -309,7 +309,7 @@ def _load_node(folder: Folder, frame: dict[str, Any]) -> Outcome[NodeReading]:
             )
             for source, exit_ in frame["exits"].items()
         }
-        answers = Answers(by_name, float(frame["began"]), float(frame["ended"]), missing=NOT_KEPT)
+        answers = Answers(with_unit_states(by_name), float(frame["began"]), float(frame["ended"]), missing=NOT_KEPT)
         reading = NodeReading(answers, float(frame["sent"]), float(frame["received"]))
     return Outcome(name, reading, error, float(frame["seconds"]), str(frame["via"]))
 

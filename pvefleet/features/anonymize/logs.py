@@ -15,7 +15,7 @@ _MESSAGES = {
     "silent-tasks": rf'"last": "({_JSON_TEXT})"',
     "replication-logs": r"\t(.*)",
     "ssh-journal": r"(.+)",
-    "unit-journals": r"^[\d.]+ \S+ \S+: (.*)",
+    **dict.fromkeys(("unit-journals", "loop-journals"), r"^[\d.]+ \S+ \S+: (.*)"),
 }
 """By source, a pattern whose last matching group is a message."""
 _NUMBER = re.compile(r"UPID:\S+|20\d\d[-_]\d\d[-_]\d\d|__replicate_\S+|(?<![^\W_])(\d{4,})(?![^\W_])")

@@ -40,6 +40,8 @@ from pvefleet.features.ha.stopped_services import CRM, LRM, WATCHDOG_MUX, start_
 from pvefleet.model.ha.rule_conflicts import Constraint
 from pvefleet.model.ha.state import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
 from pvefleet.model.membership import is_standalone_host
+from pvefleet.model.quorum.state import just_booted_finding
+from pvefleet.model.services import ServiceState, may_be_booting
 
 FENCE_SECONDS = 200.0
 """Fencing takes up to two minutes, or just over three if the failed node was the master. Longer indicates a fault."""
@@ -47,6 +49,7 @@ MIGRATION_SECONDS = 1800.0
 _SETTLED = frozenset({"started", "request_stop", "stopped", "freeze"})
 """The states in which the CRM's node for a resource should match the location of the guest's configuration file."""
 _LEAVING_MODES = frozenset({"restart", "shutdown"})
+_HA_IS_STARTING = "its HA services are not ready yet"
 _UNBLOCK_FIRST = (remark(f"The CRM is blocked. Follow the fix of {NO_CRM_MASTER.code}"),)
 
 
@@ -63,13 +66,16 @@ def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterat
     has_managed_resources = any(resource.state != "ignored" for resource in view.resources.or_else({}).values())
     stopped = is_disarmed_by_stopping(view)
     is_quorate = view.quorate or is_standalone_host(facts)
-    if is_quorate and has_managed_resources and not stopped and state in (ManagerState.SILENT, ManagerState.NONE):
+    lacks_master = has_managed_resources and state in (ManagerState.SILENT, ManagerState.NONE)
+    if is_quorate and lacks_master and not stopped and (booting := _nodes_with_booting_crm(facts, view)):
+        yield from (just_booted_finding(facts.node(name), _HA_IS_STARTING) for name in booting)
+    elif is_quorate and lacks_master and not stopped:
         age = view.manager_age or 0.0
         message = "the cluster has no CRM master"
         if master:
             message = f"the CRM master on {master} has not updated its status for {age:.0f} s"
-        down = [(lrm.name, lrm.units.crm) for lrm in view.lrms if lrm.units and lrm.units.crm != "active"]
-        evidence = [f"{name}: pve-ha-crm is {state}" for name, state in down]
+        crms = {lrm.name: lrm.units.crm for lrm in view.lrms if lrm.units}
+        evidence = [f"{name}: pve-ha-crm is {crm}" for name, crm in crms.items() if crm is not ServiceState.RUNNING]
         fix = _start_crm_fix(facts, view)
         if blocking := blocking_resources(view):
             fix = tuple(unblocking_steps(view, blocking))
@@ -89,6 +95,22 @@ def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterat
     if master and view.manager_age is not None and view.manager_age < -DRIFT_SECONDS:
         message = f"the status timestamp of the CRM master on {master} is {-view.manager_age:.0f} s in the future"
         yield HA_STATUS_DATED_IN_FUTURE.finding(master, message)
+
+
+def _nodes_with_booting_crm(facts: ClusterFacts, view: HaModel) -> list[str]:
+    """Return the nodes whose boot explains that no CRM is the master: the old master, or else all members."""
+    members = [lrm for lrm in view.lrms if lrm.member is not False]
+    candidates = [lrm for lrm in members if view.manager and lrm.name == view.manager.master_node] or members
+    are_booting = all(_is_starting_after_boot(facts, node, CRM, view.manager_age) for node in candidates)
+    return [node.name for node in candidates] if are_booting and not blocking_resources(view) else []
+
+
+def _is_starting_after_boot(facts: ClusterFacts, ha_node: HaNode, unit: str, status_age: float | None) -> bool:
+    """Check that the CRM or LRM is coming up after a boot, and that its last status is from before that boot."""
+    node = facts.node(ha_node.name)
+    if ha_node.units is None or stopped_units(ha_node, WATCHDOG_MUX) or not may_be_booting(node, unit):
+        return False
+    return status_age is None or status_age > node.machine.value.uptime
 
 
 def _start_crm_fix(facts: ClusterFacts, view: HaModel) -> Fix:
@@ -113,7 +135,9 @@ def lrm_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
         is_standalone = is_standalone_host(facts) and lrm.name == facts.nodes[0].name
         if view.has_resources and (is_quorate_member or is_standalone) and not is_disarmed_by_stopping(view):
             fix = start_services_fix(facts, view, lrm)
-            if lrm.name not in unread:
+            if not lrm.is_fresh and _is_starting_after_boot(facts, lrm, LRM, lrm.age):
+                yield just_booted_finding(facts.node(lrm.name), _HA_IS_STARTING)
+            elif lrm.name not in unread:
                 yield from _lrm_status_findings(lrm, row, fix if stopped_units(lrm, WATCHDOG_MUX, LRM) else ())
             yield from _daemon_findings(lrm, fix)
 
@@ -150,7 +174,7 @@ def _lrm_status_findings(lrm: HaNode, row: HaNodeRow, fix: Fix) -> Iterator[Find
         evidence = [f"last LRM status: {status.state}, mode {status.mode}", *unit_evidence, *resource_evidence]
         message = f"the LRM on {lrm.name} has not updated its status for {age:.0f} s"
         # An LRM that was stopped cleanly has released the watchdog, which the CRM may still keep armed.
-        is_running = lrm.units is not None and lrm.units.lrm == "active"
+        is_running = lrm.units is not None and lrm.units.lrm is ServiceState.RUNNING
         if is_running and status.state != "wait_for_agent_lock" and lrm.watchdog and lrm.watchdog.armed:
             finding_kind = LRM_UNRESPONSIVE
             message += "; the HA watchdog is armed, so a reset is imminent"

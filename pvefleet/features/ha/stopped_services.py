@@ -7,23 +7,23 @@ from __future__ import annotations
 
 from pvefleet.core.advice import Fix, manual_step, native_step, remark
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.host.services import UNIT_JOURNALS
+from pvefleet.facts.host.services import HA_DAEMONS, UNIT_JOURNALS
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.ha.state import HaModel, HaNode
 from pvefleet.model.nodes.unit_failures import failure_lines
+from pvefleet.model.services import ServiceState
 
-WATCHDOG_MUX, CRM, LRM = "watchdog-mux", "pve-ha-crm", "pve-ha-lrm"
-_UP = ("active", "activating", "reloading")
+WATCHDOG_MUX, CRM, LRM = HA_DAEMONS
 _BUSY = "Device or resource busy"
 
 
-def stopped_units(node: HaNode, *wanted: str) -> dict[str, str]:
+def stopped_units(node: HaNode, *wanted: str) -> dict[str, ServiceState]:
     """Return the state of each of the *wanted* units that is known to be neither running nor starting."""
     if node.units is None:
         return {}
     states = {WATCHDOG_MUX: node.units.watchdog_mux, CRM: node.units.crm, LRM: node.units.lrm}
-    return {unit: states[unit] for unit in wanted if states[unit] not in _UP}
+    return {unit: states[unit] for unit in wanted if not states[unit].is_up}
 
 
 def why_no_crm_can_take_over(view: HaModel) -> str:

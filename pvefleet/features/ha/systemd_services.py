@@ -12,11 +12,11 @@ from collections.abc import Collection, Sequence
 
 from pvefleet.engine.commands import Command
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.pve.ha import HA
 from pvefleet.model import cluster_health
 from pvefleet.model.ha.state import HaModel, build_ha_model, is_lrm_cleanly_stopped
 from pvefleet.model.nodes.releases import lacks_disarm_command
 from pvefleet.model.quorum import expected_votes as expected
+from pvefleet.model.services import ServiceState, service_state
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 LRM_UNIT, CRM_UNIT = "pve-ha-lrm", "pve-ha-crm"
@@ -114,15 +114,14 @@ def are_ha_services_stopped(facts: ClusterFacts, *, offline: Collection[str] = (
     The nodes in *offline* are skipped for as long as they are offline.
     """
     skipped = set(offline).intersection(cluster_health.offline_and_unreachable(facts)) if offline else ()
-    units = {node.name: node[HA].units.or_none for node in facts.nodes if node.name not in skipped}
-    unknown = next((name for name, states in units.items() if states is None), None)
+    nodes = [node for node in facts.nodes if node.name not in skipped]
+    states = {(unit, node.name): service_state(node, unit) for unit in (LRM_UNIT, CRM_UNIT) for node in nodes}
+    unknown = next((name for (_, name), state in states.items() if not state.is_read), None)
     if unknown:
         return unmet(_unknown_state_message(unknown))
-    lrms = [(LRM_UNIT, name, states.lrm) for name, states in units.items() if states]
-    crms = [(CRM_UNIT, name, states.crm) for name, states in units.items() if states]
-    for unit, name, state in (*lrms, *crms):
-        if state != "inactive":
-            return unmet(f"{unit} on {name} is {state}")
+    for (unit, name), state in states.items():
+        if state.value is not ServiceState.STOPPED:
+            return unmet(f"{unit} on {name} is {state.value}")
     armed = [name for name in cluster_health.armed_nodes(facts) if name not in skipped]
     return unmet(cluster_health.describe_watchdog(facts, armed[0])) if armed else MET
 
@@ -137,6 +136,6 @@ def are_lrms_active(facts: ClusterFacts) -> Verdict:
     for lrm in build_ha_model(facts).lrms:
         if lrm.name in online and lrm.units is None:
             return unmet(_unknown_state_message(lrm.name))
-        if lrm.name in online and lrm.units and lrm.units.lrm != "active":
+        if lrm.name in online and lrm.units and lrm.units.lrm is not ServiceState.RUNNING:
             return unmet(f"{LRM_UNIT} on {lrm.name} is {lrm.units.lrm}")
     return MET

@@ -22,7 +22,7 @@ from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.transfers import TransferKind
-from pvefleet.facts.host.services import UNIT_JOURNALS
+from pvefleet.facts.host.services import UNIT_STATES
 from pvefleet.facts.pve.node_logins import REPLICATION
 from pvefleet.facts.section import Reads, Section
 from pvefleet.features.guests.placement import transfer_fit
@@ -41,6 +41,7 @@ from pvefleet.features.replication import run_checks
 from pvefleet.features.replication.steps import COMMAND_TIMEOUT, READS
 from pvefleet.model import cluster_health
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
+from pvefleet.model.services import service_state
 from pvefleet.model.verdict import Check
 
 _SCHEDULER = "pvescheduler"
@@ -67,7 +68,7 @@ class RunJob(Procedure[RunJobPremise]):
     """Run a replication job now."""
 
     name: ClassVar[str] = "replication.run"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS | {GUESTS, UNIT_JOURNALS}
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS | {GUESTS, UNIT_STATES}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str
@@ -126,7 +127,8 @@ class RunJob(Procedure[RunJobPremise]):
 
 def _scheduler_findings(facts: ClusterFacts, place: JobPlace) -> Iterator[Finding]:
     """Yield a finding if the scheduler is known to be stopped. ``pvesr schedule-now`` would succeed without effect."""
-    if _SCHEDULER in facts.node(place.owner)[UNIT_JOURNALS].or_else(()):
+    state = service_state(facts.node(place.owner), _SCHEDULER).or_none
+    if state and not state.is_up:
         message = f"replication job {place.job} cannot run: {_SCHEDULER} is not running on {place.owner}"
         start = native_step(
             f"Start the scheduler on {place.owner}",

@@ -70,7 +70,8 @@ def common_fields(
         timeouts_reported: whether *findings* already cover the sources that timed out, as far as the operator requested
             them.
     """
-    findings = tuple(findings)
+    # Sections can share a source, and services a cause, so several checks can yield the same finding.
+    findings = tuple(dict.fromkeys(findings))
     findings += () if timeouts_reported else tuple(timeout_findings(facts, findings))
     complete = with_advice_facts(facts)
     explained = adjust_for_overload(facts, explain_stopped_services(complete, tuple(merge_timeouts(findings))))

@@ -15,7 +15,6 @@ from pvefleet.core.findings.health import (
     LOGINS_DEPEND_ON_PMXCFS,
     NAME_RESOLVES_DIFFERENTLY,
     NTP_NOT_SYNCHRONIZED,
-    SERVICE_DOWN,
 )
 from pvefleet.core.findings.links import LINK_FLAPPED, LINK_HIGH_LATENCY, LINK_LOW_MTU, RETRANSMITS
 from pvefleet.core.formatting import count
@@ -23,19 +22,19 @@ from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.health import HEALTH, HealthFacts
 from pvefleet.features.corosync.change_checks import corosync_versions
-from pvefleet.model.ha.state import build_ha_model
+from pvefleet.features.diagnosis.host_health.services import OPTIONAL_WITHOUT_HA, is_ha_unused
 from pvefleet.model.membership import Membership, in_no_cluster
 from pvefleet.model.network.links import count_link_flaps
 from pvefleet.model.nodes import health as node_health
 from pvefleet.model.nodes.health import invalid_conf_files
 from pvefleet.model.nodes.ssh_trust import host_key_findings
 from pvefleet.model.quorum.authkeys import authkey_findings
+from pvefleet.model.services import ServiceState, service_state
 
 _SLOW_US = 5000
 _SMALL_MTU = 469
 """The MTU that knet uses until path MTU discovery has finished."""
 _INSIDE_PVE = (".ssh/", "/root/.ssh/", "%h/.ssh/")
-_HA = frozenset({"pve-ha-crm", "pve-ha-lrm"})
 
 
 def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
@@ -53,7 +52,6 @@ def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
             continue
         yield from _configuration(node, health)
         yield from _own_name(node, health)
-        yield from _services(node, health, off.get(node.name, frozenset()))
         yield from _links(facts, node, health, membership)
         yield from _logins(node, health)
         yield from host_key_findings(node)
@@ -134,24 +132,12 @@ def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
 
 def _stopped_ha_units(facts: ClusterFacts) -> Mapping[str, Collection[str]]:
     """Return the cleanly stopped HA units of each node, but only if it is known that there are no HA resources."""
-    view = build_ha_model(facts)
-    if not view.resources.is_read or view.manager is None or view.has_resources:
-        return {}
     stopped = {
-        node.name: _HA & {unit for unit, state in node[HEALTH].units.or_else(()) if state == "inactive"}
+        node.name: [unit for unit in OPTIONAL_WITHOUT_HA if service_state(node, unit).or_none is ServiceState.STOPPED]
         for node in facts.responding_nodes
-        if node.has(HEALTH)
+        if node.has(HEALTH) and is_ha_unused(facts)
     }
     return {name: units for name, units in stopped.items() if units}
-
-
-def _services(node: NodeFacts, health: HealthFacts, off: Collection[str]) -> Iterator[Finding]:
-    for unit, state in health.units.or_else(()):
-        pmxcfs_down = unit == "pve-cluster" and node.pmxcfs.is_read and not node.pmxcfs.value.mounted
-        # A stopped corosync has its own finding, and so does an unmounted pmxcfs.
-        if state != "active" and unit != "corosync" and unit not in off and not pmxcfs_down:
-            message = f"service {unit} is {state} on {node.name}"
-            yield SERVICE_DOWN.finding(node.name, message, affected=(unit,), unit=unit)
 
 
 def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership: Membership) -> Iterator[Finding]:

@@ -9,7 +9,7 @@ from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.host.next_boot import NEXT_BOOT
-from pvefleet.facts.host.services import STOPPED_DAEMONS, UNIT_JOURNALS
+from pvefleet.facts.host.services import UNIT_JOURNALS, UNIT_STATES
 from pvefleet.facts.host.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
 from pvefleet.facts.isolation import ISOLATION
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
@@ -22,7 +22,7 @@ from pvefleet.facts.storage.zfs_pools import POOL_STATES
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS
 
 USAGE_SECTIONS = (ROOT_DISK, MEMORY_USAGE, STATISTICS)
-SERVICE_SECTIONS = (STOPPED_DAEMONS, UNIT_JOURNALS)
+SERVICE_SECTIONS = (UNIT_STATES, UNIT_JOURNALS)
 STATUS_SECTIONS = (
     *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
     *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, HELD_GUESTS, MAPPED_DEVICES),

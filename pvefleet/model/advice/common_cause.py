@@ -15,6 +15,7 @@ from pvefleet.core.findings.quorum import CLUSTER_PARTITIONED, COROSYNC_NOT_RUNN
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.isolation import ISOLATION, probe_of
+from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.membership import Partition, membership, own_conf
 from pvefleet.model.network.isolation import isolation_findings
@@ -97,7 +98,7 @@ def _diagnosed_causes(
 
     members, names = membership(facts), {node.name for node in absent}
     foreign = list(foreign_node_findings(facts))
-    booting = booting_findings(absent)
+    booting = booting_findings(with_advice_facts(facts).node(node.name) for node in absent)
     exempt = {finding.subject for finding in (*foreign, *booting)}
     # These causes are reported as findings of their own, so their evidence is not repeated.
     before = (*isolation_findings(facts), *foreign)

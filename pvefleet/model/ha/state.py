@@ -12,14 +12,16 @@ from parsers.ha_rules_cfg import HaRule
 from parsers.lrm_status import LrmStatus
 from parsers.manager_status import Disarm, ManagerStatus, ServiceStatus
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.host.services import HA_DAEMONS
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.pve.ha import HA, HaFiles, HaUnits, Watchdog
+from pvefleet.facts.pve.ha import HA, HaFiles, Watchdog
 from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.ownership import GuestList, reported_guests
 from pvefleet.model.membership import Membership, in_no_cluster, membership
 from pvefleet.model.names import NodeNames, node_names
 from pvefleet.model.nodes.releases import FIRST_VERSION_WITH_RULES, RULE_CHANGES_NEED_RESOURCES_IN, pve_release
+from pvefleet.model.services import ServiceState, service_state
 
 HA_STATUS_MAX_AGE = 30.0
 """A CRM or LRM whose status is older than this is presumed dead, as in ``ha-manager status``."""
@@ -29,6 +31,15 @@ DRIFT_SECONDS = 2.0
 GroupOrRule = TypeVar("GroupOrRule", HaGroup, HaRule)
 SAVED_STATES_FILE = "pvefleet-states"
 """The file in /etc/pve/ha that saves the requested state of each HA resource while it is temporarily ignored."""
+
+
+@dataclass(frozen=True, slots=True)
+class HaUnits:
+    """The states of one node's HA services."""
+
+    watchdog_mux: ServiceState
+    crm: ServiceState
+    lrm: ServiceState
 
 
 @dataclass(frozen=True, slots=True)
@@ -263,10 +274,15 @@ def _ha_nodes(
                 status=status,
                 age=clock - status.timestamp if status else None,
                 watchdog=node[HA].watchdog.or_none if node else None,
-                units=node[HA].units.or_none if node else None,
+                units=_ha_units(node) if node else None,
             )
         )
     return tuple(agents)
+
+
+def _ha_units(node: NodeFacts) -> HaUnits | None:
+    states = [service_state(node, unit) for unit in HA_DAEMONS]
+    return HaUnits(*(state.value for state in states)) if all(state.is_read for state in states) else None
 
 
 def _is_quorate(node: NodeFacts) -> bool | None:
@@ -304,7 +320,7 @@ def is_lrm_cleanly_stopped(lrm: HaNode) -> bool:
     An LRM in maintenance mode keeps that mode. If an LRM has crashed, its unit is ``failed``, its last status is
     active, or its node has gone down with it.
     """
-    is_inactive = lrm.units is not None and lrm.units.lrm == "inactive"
+    is_inactive = lrm.units is not None and lrm.units.lrm is ServiceState.STOPPED
     return is_inactive and lrm.status is not None and lrm.status.mode in ("restart", "maintenance")
 
 
@@ -323,7 +339,7 @@ def with_inferred_disarm(
     observed = [lrm for lrm in lrms if lrm.units]
     if manager is None or manager.disarm or not observed or not all(is_lrm_cleanly_stopped(lrm) for lrm in observed):
         return manager
-    crms_stopped = all(lrm.units and lrm.units.crm == "inactive" for lrm in observed)
+    crms_stopped = all(lrm.units and lrm.units.crm is ServiceState.STOPPED for lrm in observed)
     disarmed = crms_stopped and not any(lrm.watchdog and lrm.watchdog.armed for lrm in observed)
     mode = "ignore" if SAVED_STATES_FILE in file_names else "freeze"
     return replace(manager, disarm=Disarm(mode, "disarmed" if disarmed else "disarming"))

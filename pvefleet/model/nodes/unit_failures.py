@@ -20,8 +20,9 @@ from pvefleet.core.findings.replication import REPLICATION_OVERDUE, REPLICATION_
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.host.services import UNIT_JOURNALS, WEB_DAEMONS, JournalEntry
+from pvefleet.facts.host.services import LOOP_JOURNALS, UNIT_JOURNALS, WEB_DAEMONS, JournalEntry
 from pvefleet.model.membership import membership
+from pvefleet.model.services import ServiceState, service_state
 
 _UNIT_OF: dict[str, str] = {
     PMXCFS_NOT_RUNNING: "pve-cluster",
@@ -130,14 +131,16 @@ def failure_lines(journal: Sequence[JournalEntry]) -> list[str]:
     return [line[:_MAX_LENGTH] for line in (*quoted, *(entry.message for entry in ends[:1]))]
 
 
-def failed_units(node: NodeFacts) -> list[str]:
-    """Return the units that should run on *node*, and that have failed since they last ran normally."""
-    return [unit for unit, journal in _journals(node).items() if _failure_times(journal)]
-
-
 def _journals(node: NodeFacts) -> dict[str, tuple[JournalEntry, ...]]:
-    seen = node.get(UNIT_JOURNALS)
-    return dict(seen.or_else({})) if seen else {}
+    """Return the journals of the units that are down. That of a restart loop ends with its last failure."""
+    stopped, restarted = node.get(UNIT_JOURNALS), node.get(LOOP_JOURNALS)
+    journals = dict(stopped.or_else({})) if stopped else {}
+    for unit, journal in (restarted.or_else({}) if restarted else {}).items():
+        if service_state(node, unit).or_none is ServiceState.RESTARTING:
+            ends = [index + 1 for index, entry in enumerate(journal) if "Failed with result" in entry.message]
+            journals[unit] = journal[: max(ends, default=len(journal))]
+    starting = {unit for unit in journals if service_state(node, unit).or_none is ServiceState.STARTING}
+    return {unit: journal for unit, journal in journals.items() if unit not in starting}
 
 
 def _with_reason(facts: ClusterFacts, finding: Finding) -> Finding:

@@ -21,6 +21,7 @@ from pvefleet.core.report import QuorumRow
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.membership import (
     Membership,
     Partition,
@@ -35,6 +36,7 @@ from pvefleet.model.nodes.overload import describe_stall, is_unread_due_to_load,
 from pvefleet.model.nodes.reinstalled import no_cluster_finding, with_rejoin_as_fix
 from pvefleet.model.quorum.config_consistency import foreign_node_findings, running_config_version
 from pvefleet.model.quorum.qdevice import configured_qdevice_votes
+from pvefleet.model.services import may_be_booting
 
 _BOOT_GRACE_SECONDS = 120.0
 """Seconds after a boot during which corosync may still be starting and joining the other nodes."""
@@ -67,6 +69,7 @@ def is_quorum_tool_slow(facts: ClusterFacts, node: NodeFacts) -> bool:
 
 def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the findings about corosync on the responding nodes."""
+    complete = with_advice_facts(facts)
     for node in facts.responding_nodes:
         problem = node.quorum.problem
         if problem is None or may_be_standalone(node):
@@ -75,8 +78,8 @@ def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
             # A standalone host is not a fault if it is the only node.
             if len(facts.nodes) > 1:
                 yield no_cluster_finding(facts, node)
-        elif problem.kind is not ProblemKind.NOT_UNDERSTOOD and _has_just_booted(node):
-            yield _just_booted_finding(node)
+        elif problem.kind is not ProblemKind.NOT_UNDERSTOOD and _has_just_booted(complete.node(node.name)):
+            yield just_booted_finding(node)
         elif is_unread_due_to_load(node, node.quorum):
             yield from overload_findings(node)
         elif is_quorum_tool_slow(facts, node):
@@ -113,7 +116,7 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
         yield with_rejoin_as_fix(facts, membership, with_reconnection_as_fix(facts, membership, lost))
     booting = _alone_since_boot(facts, parts)
     if any(part.quorate for part in parts):
-        yield from map(_just_booted_finding, booting)
+        yield from map(just_booted_finding, booting)
     separate = [part for part in parts if not set(part.viewers) <= {node.name for node in booting}]
     if len({part.members for part in separate}) > 1:
         evidence = [_describe_partition(part, membership) for part in separate]
@@ -142,16 +145,16 @@ def _alone_since_boot(facts: ClusterFacts, parts: tuple[Partition, ...]) -> list
 
 def booting_findings(nodes: Iterable[NodeFacts]) -> list[Finding]:
     """Return a finding for each of these absent *nodes* whose corosync may still be starting or joining."""
-    return [_just_booted_finding(node) for node in nodes if _has_just_booted(node)]
+    return [just_booted_finding(node) for node in nodes if _has_just_booted(node)]
 
 
 def _has_just_booted(node: NodeFacts) -> bool:
-    return node.machine.is_read and node.machine.value.uptime < _BOOT_GRACE_SECONDS
+    return may_be_booting(node, "corosync", _BOOT_GRACE_SECONDS)
 
 
-def _just_booted_finding(node: NodeFacts) -> Finding:
-    uptime = node.machine.value.uptime if node.machine.or_none else 0
-    return JUST_BOOTED.finding(node.name, f"{node.name} booted {uptime:.0f} s ago and is not a cluster member yet")
+def just_booted_finding(node: NodeFacts, pending: str = "is not a cluster member yet") -> Finding:
+    """Return the finding for a node whose boot explains what is *pending*."""
+    return JUST_BOOTED.finding(node.name, f"{node.name} booted {node.machine.value.uptime:.0f} s ago and {pending}")
 
 
 def _ring_findings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.facts.host.services import HA_DAEMONS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve import ha
 from pvefleet.facts.pve.ha import HA, HA_HISTORY, HaFacts, HaFiles
@@ -152,14 +153,13 @@ def test_ha_watchdog_facts_contain_the_armed_state_and_the_driver() -> None:
     assert collect_ha_facts(world).watchdog.kind is ProblemKind.NOT_UNDERSTOOD
 
 
-def test_states_of_stopped_ha_services_are_parsed_although_systemctl_exits_nonzero() -> None:
+def test_the_states_of_the_ha_services_are_read_or_unknown() -> None:
     world = World(1)
-    world["pve01"].overrides["ha-units"] = (3, "active\nfailed\ninactive\n", "")
+    world["pve01"].units |= {"pve-ha-crm": "failed", "pve-ha-lrm": "inactive"}
     units = collect_ha_facts(world).units.value
-    assert units is not None
-    assert (units.watchdog_mux, units.crm, units.lrm) == ("active", "failed", "inactive")
+    assert [units[unit].active_state for unit in HA_DAEMONS] == ["active", "failed", "inactive"]
 
-    world["pve01"].overrides["ha-units"] = (1, "", "System has not been booted with systemd\n")
+    world["pve01"].overrides["unit-states"] = (1, "", "System has not been booted with systemd\n")
     assert collect_ha_facts(world).units.or_none is None
 
 

@@ -157,10 +157,7 @@ def test_cluster_check_reports_an_unreplicated_ha_guest_only_once() -> None:
 
 def test_cluster_check_reports_a_stopped_ha_service_only_once() -> None:
     world = cluster()
-    world["pve02"].overrides |= {
-        "ha-units": (3, "inactive\nactive\nactive\n", ""),
-        "units": (0, "active\n" * 6 + "inactive\n", ""),
-    }
+    world["pve02"].units["watchdog-mux"] = "inactive"
     facts = world.facts(*SECTIONS, HEALTH)
 
     assert [finding.code for finding in check_report(facts).findings] == ["HAV-W-0027"]

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from pvefleet.facts.host.services import HA_DAEMONS
 from pvefleet.features.ha.checks import ha_report
 from tests.support.ha_reports import codes_and_subjects, make_ha_world
 from tests.support.in_memory.world import World
@@ -34,7 +35,7 @@ def add(sid: str, node: str, **options: object) -> Fault:
 
 
 def units(name: str, *unit_states: str) -> Fault:
-    return lambda world: world[name].overrides.update({"ha-units": (3, "\n".join(unit_states) + "\n", "")})
+    return lambda world: world[name].units.update(zip(HA_DAEMONS, unit_states, strict=True))
 
 
 def node_rule(name: str, guests: str, nodes: str, **options: object) -> Fault:

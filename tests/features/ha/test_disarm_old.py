@@ -353,7 +353,7 @@ def test_failed_ha_services_do_not_count_as_disarmed_but_a_cleanly_stopped_lrm_d
 
 def test_ha_services_in_an_unknown_state_count_as_neither_stopped_nor_safe_to_stop() -> None:
     model = World()
-    model["pve02"].overrides["ha-units"] = (124, "", "")
+    model["pve02"].overrides["unit-states"] = (124, "", "")
     facts = model.facts(HA)
     why = "the state of the HA services on pve02 is unknown"
     assert (systemd_services.are_ha_services_stopped(facts).why, systemd_services.can_stop_ha_services(facts).why) == (

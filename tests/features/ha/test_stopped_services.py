@@ -11,7 +11,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport, RunState
-from pvefleet.facts.host.services import UNIT_JOURNALS
+from pvefleet.facts.host.services import HA_DAEMONS, UNIT_JOURNALS
 from pvefleet.features.guest_power.procedures import StartGuests, StopGuests
 from pvefleet.features.ha.checks import ha_report
 from pvefleet.features.ha.manage_resources import DisableGuests
@@ -31,7 +31,7 @@ def plan(stage: Stage, procedure: Procedure[Any]) -> PlanReport:
 def fail_units(stage: Stage, nodes: tuple[str, ...], *units: str, mux_error: str = "") -> None:
     states = "".join("failed\n" if unit in units else "active\n" for unit in ("mux", "crm", "lrm"))
     for name in nodes:
-        stage.world[name].overrides["ha-units"] = (3, states, "")
+        stage.world[name].units.update(zip(HA_DAEMONS, states.split(), strict=True))
         if mux_error:
             journal = f"unit watchdog-mux\n{NOW:.6f} {name} watchdog-mux[700]: {mux_error}\n"
             stage.world[name].overrides["unit-journals"] = (0, journal, "")

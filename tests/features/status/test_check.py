@@ -62,7 +62,7 @@ def knet(latency: int, mtu: int) -> str:
         (override_on_pve02("names", "pve02 127.0.1.1 10.77.0.2\n"), ("NAM-W-0001", "pve02")),
         (override_on_pve02("names", "pve02\n"), ("NAM-W-0001", "pve02")),
         (override_on_pve02("names", "pve02 10.77.0.2\npve01 192.0.2.9\n"), ("NAM-W-0002", "pve01")),
-        (override_on_pve02("units", "active\n" * 4 + "inactive\n" + "active\n" * 2), ("SVC-W-0001", "pve02")),
+        (lambda world: world["pve02"].units.update(pvescheduler="inactive"), ("SVC-W-0001", "pve02")),
         (
             override_on_pve02("corosync-log", "[KNET  ] link: host: 1 link: 0 is down\n" * 3),
             ("LNK-W-0002", "pve02-pve01/link0"),
@@ -110,7 +110,7 @@ def service_findings(world: World) -> list[tuple[str, str]]:
 def test_inactive_ha_services_are_one_info_finding_while_there_are_no_ha_resources(state: str) -> None:
     world = World(3)
     for node in world.nodes.values():
-        node.overrides["units"] = (0, f"active\nactive\n{state}\n{state}\nactive\nactive\nactive\n", "")
+        node.units |= {"pve-ha-crm": state, "pve-ha-lrm": state}
     warnings = [("SVC-W-0001", name) for name in world.nodes for _ in range(2)]
 
     assert service_findings(world) == ([("SVC-I-0002", "lab")] if state == "inactive" else warnings)

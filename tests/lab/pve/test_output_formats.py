@@ -20,7 +20,7 @@ from tests.support.local_sources import NONCE
 pytestmark = pytest.mark.lab
 
 SOURCES_OF_EMULATIONS = {
-    *("units", "ntp", "memberships", "corosync-log", "boots", "membership-log", "upgrade", "pveversion"),
+    *("unit-states", "ntp", "memberships", "corosync-log", "boots", "membership-log", "upgrade", "pveversion"),
     *("zfs-datasets", "zfs-snapshots", "zfs-references", "snapshot-sizes", "local-volumes"),
     "room-storages",
 }

@@ -12,6 +12,7 @@ from pvefleet.engine import stopped_runs
 from pvefleet.facts.guests.machine_states_program import UNITS, Probe
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.packages import BEFORE_UPGRADE, PACKAGE_CHANGES, PACKAGES, UPGRADE
+from pvefleet.facts.host.services import UNIT_STATES
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.storage.zfs import ZFS
@@ -29,13 +30,23 @@ FAILED = ProblemKind.FAILED
 
 
 @reads(
-    rows("debian-13/systemctl/corosync-active", ("active", "inactive")),
-    rows("debian-13/systemctl/corosync-failed", ("failed", "inactive")),
-    failing("debian-13/systemctl/units-no-bus", ProblemKind.NOT_UNDERSTOOD),
+    rows("debian-13/systemctl/states-healthy", {}),
+    rows(
+        "debian-13/systemctl/states-queued",
+        {"pveproxy": "activating", "pvescheduler": "queued", "pve-ha-lrm": "queued"},
+    ),
+    rows(
+        "debian-13/systemctl/states-restart-loop",
+        {"pveproxy": "looping", "pvestatd": "failed", "pvescheduler": "inactive"},
+    ),
+    failing("debian-13/systemctl/states-no-bus", FAILED),
 )
 def units(node: ReplayNode) -> object:
-    states = dict(known(node.facts(HEALTH, "units").units))
-    return states["corosync"], states["watchdog-mux"]
+    states = {
+        name: "looping" if unit.is_looping(None) else "queued" if unit.is_queued else unit.active_state
+        for name, unit in known(node.facts(UNIT_STATES)).items()
+    }
+    return {name: state for name, state in states.items() if state != "active"}
 
 
 @reads(

@@ -131,6 +131,10 @@ class WorldNode:
     packages: Packages = field(default_factory=Packages)
     units: dict[str, str] = field(default_factory=dict)
     """The state of each unit that differs from a healthy node. sshd, corosync and pmxcfs have their own fields."""
+    queued_units: set[str] = field(default_factory=set)
+    """The inactive units that have a start job."""
+    unit_restarts: dict[str, tuple[int, float]] = field(default_factory=dict)
+    """How often systemd has restarted a unit, and the uptime at which the unit last became active."""
     disabled_units: set[str] = field(default_factory=set)
     start_errors: dict[str, str] = field(default_factory=dict)
     """The error with which a unit fails to start."""

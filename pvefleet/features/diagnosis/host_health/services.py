@@ -4,21 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.health import SERVICE_DOWN, STATUS_DAEMON_STALLED
 from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.host.services import STOPPED_DAEMONS, UNIT_JOURNALS
+from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNITS, WEB_DAEMONS
 from pvefleet.facts.host.usage import STATISTICS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.diagnosis.host_health.hung_mounts import has_blocked_storage, hung_storages, suspected_storages
 from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.nodes.overload import overload_findings
-from pvefleet.model.nodes.unit_failures import failed_units
+from pvefleet.model.services import ServiceState, is_disabled, is_start_overdue, service_state
 
-_BOOT_SECONDS = 300
-"""For so long after a boot, a daemon may still wait for the units before it."""
+OPTIONAL_WITHOUT_HA = ("pve-ha-crm", "pve-ha-lrm")
+_CHECKED = ("pve-cluster", SCHEDULER, *HA_DAEMONS)
+"""``cluster.check`` also reports these units if they were stopped."""
 _STALLED_SECONDS = 120
 _EFFECTS = {
     "pvedaemon": "logins to the web interface and changes through the API fail on this node",
@@ -27,30 +29,52 @@ _EFFECTS = {
     "pvescheduler": "backup and replication jobs do not run on this node",
     "pve-firewall": "changes of the firewall rules have no effect on this node",
 }
-_HA_DAEMONS = ("watchdog-mux", "pve-ha-crm", "pve-ha-lrm")
 _HA_EFFECT = "HA could not run guests on this node"
+_DESCRIPTIONS = {ServiceState.RESTARTING: "restarting in a loop", ServiceState.STARTING: "still waiting to start"}
+_LIST_JOBS = (native_step("Find the job that blocks it on {subject}", "systemctl list-jobs", node="{subject}"),)
 
 
 def daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield a finding for each stopped daemon, unless the health section, which has its exact state, reports it."""
+    """Yield a finding for each service that should run and does not, unless another finding reports that."""
     for node in facts.responding_nodes:
-        stopped, health = node.get(STOPPED_DAEMONS), node.get(HEALTH)
-        states = dict(health.units.or_else(())) if health else {}
-        units = (*(stopped.or_else(()) if stopped else ()), *_failed_daemons(facts, node))
-        for unit in dict.fromkeys(units):
-            if unit not in states and not _may_be_queued(node, unit):
-                message, effect = f"service {unit} is not running on {node.name}", _EFFECTS.get(unit, _HA_EFFECT)
-                yield SERVICE_DOWN.finding(node.name, message, [effect], affected=(unit,), unit=unit)
+        for unit in UNITS:
+            if _is_faulty(facts, node, unit) and not _has_own_finding(node, unit):
+                yield _service_finding(node, unit)
 
 
-def _failed_daemons(facts: ClusterFacts, node: NodeFacts) -> Iterator[str]:
-    """Yield the daemons whose journal ends in a failure. A cluster with HA resources has findings for HA's daemons."""
-    for unit in failed_units(node):
-        if unit in _EFFECTS or (unit in _HA_DAEMONS and _is_ha_unused(facts)):
-            yield unit
+def _is_faulty(facts: ClusterFacts, node: NodeFacts, unit: str) -> bool:
+    """Check for a fault of *unit*. The status tolerates a stop that a procedure or the operator may have intended."""
+    state = service_state(node, unit).or_none
+    if state is None or (state.is_up and not is_start_overdue(node, unit)):
+        return False
+    if state is ServiceState.RESTARTING:
+        return True
+    if node.has(HEALTH) and unit in _CHECKED:
+        return not (state is ServiceState.STOPPED and unit in OPTIONAL_WITHOUT_HA and is_ha_unused(facts))
+    if state is ServiceState.FAILED:
+        # A cluster with HA resources has findings for HA's daemons.
+        return unit in _EFFECTS or (unit in HA_DAEMONS and is_ha_unused(facts))
+    if state is ServiceState.STOPPING:
+        return False
+    return unit in WEB_DAEMONS or (unit == SCHEDULER and is_disabled(node, unit))
 
 
-def _is_ha_unused(facts: ClusterFacts) -> bool:
+def _has_own_finding(node: NodeFacts, unit: str) -> bool:
+    if unit == "pve-cluster":
+        return node.pmxcfs.is_read and not node.pmxcfs.value.mounted
+    return unit == "corosync" and not node.quorum.is_read
+
+
+def _service_finding(node: NodeFacts, unit: str) -> Finding:
+    state = service_state(node, unit).value
+    message = f"service {unit} is {_DESCRIPTIONS.get(state, 'not running')} on {node.name}"
+    effect = _HA_EFFECT if unit in HA_DAEMONS else _EFFECTS.get(unit)
+    fix = _LIST_JOBS if state is ServiceState.STARTING else ()
+    return SERVICE_DOWN.finding(node.name, message, [effect] if effect else [], fix=fix, affected=(unit,), unit=unit)
+
+
+def is_ha_unused(facts: ClusterFacts) -> bool:
+    """Check that the cluster is known to have no HA resources."""
     if not any(node.has(HA) for node in facts.responding_nodes):
         return False
     model = build_ha_model(facts)
@@ -77,12 +101,4 @@ def stalled_daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def is_status_daemon_running(node: NodeFacts) -> bool:
     """Check that pvestatd is known to be running on *node*."""
-    stopped = node.get(STOPPED_DAEMONS)
-    return stopped is not None and stopped.is_read and "pvestatd" not in stopped.value
-
-
-def _may_be_queued(node: NodeFacts, unit: str) -> bool:
-    """Check that the node has just booted, and that systemd has not tried to start *unit* yet."""
-    journals, machine = node.get(UNIT_JOURNALS), node.machine.or_none
-    has_logged = bool(journals and journals.or_none and journals.value.get(unit))
-    return machine is not None and machine.uptime < _BOOT_SECONDS and not has_logged
+    return service_state(node, "pvestatd").or_none is ServiceState.RUNNING

@@ -32,6 +32,7 @@ from pvefleet.model.ha.state import HaModel, build_ha_model
 from pvefleet.model.membership import membership, quorate_nodes, unresponsive_members
 from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.model.nodes.standing import Standing
+from pvefleet.model.services import ServiceState
 
 READS: Reads = frozenset({GUESTS, HA, MACHINE_STATES})
 """The sections that show which guests start."""
@@ -205,8 +206,8 @@ def _possible_nodes(start: _Start, gaining: Sequence[str]) -> Sequence[str]:
 
 
 def _runs_lrm(ha: HaModel, node: str) -> bool:
-    """Return whether the node's LRM may be running. Only an LRM starts HA guests."""
-    return not any(lrm.name == node and lrm.units and lrm.units.lrm == "inactive" for lrm in ha.lrms)
+    """Return whether the node's LRM may be running or about to run. Only an LRM starts HA guests."""
+    return not any(lrm.name == node and lrm.units and lrm.units.lrm is ServiceState.STOPPED for lrm in ha.lrms)
 
 
 def _is_member_elsewhere(facts: ClusterFacts, name: str) -> bool:

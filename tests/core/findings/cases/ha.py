@@ -126,7 +126,12 @@ CASES = (
     Case("HAV-W-0024", ha_findings, with_ha_resources, add_resource("vm:200", "pve01", group="gone")),
     Case("HAV-W-0025", ha_findings, with_ha_resources, queued_crm_command),
     Case("HAV-W-0026", ha_findings, with_ha_resources, stale_lrm("pve02", -10)),
-    Case("HAV-W-0027", ha_findings, with_ha_resources, pve02_answers("ha-units", "inactive\nactive\nactive\n", 3)),
+    Case(
+        "HAV-W-0027",
+        ha_findings,
+        with_ha_resources,
+        lambda world: world["pve02"].units.update({"watchdog-mux": "inactive"}),
+    ),
     Case("HAV-W-0028", ha_findings, with_ha_resources, lambda world: world.armed.discard("pve02")),
     Case("HAV-W-0029", ha_findings, with_ha_resources, diverged_ha_config),
     Case("HAV-W-0030", ha_findings, with_ha_resources, stale_lrm("pve03", 45)),

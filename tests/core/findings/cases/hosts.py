@@ -44,12 +44,17 @@ def fill_root_disk_with_armed_watchdog(world: World) -> None:
 
 
 CASES = (
-    Case("SVC-W-0001", check_findings, three_nodes, pve02_answers("units", "active\n" * 6 + "inactive\n")),
+    Case(
+        "SVC-W-0001",
+        check_findings,
+        three_nodes,
+        lambda world: world["pve02"].units.update({"watchdog-mux": "inactive"}),
+    ),
     Case(
         "SVC-I-0002",
         check_findings_with_ha,
         lambda: World(3),
-        pve02_answers("units", "active\n" * 3 + "inactive\n" + "active\n" * 3),
+        lambda world: world["pve02"].units.update({"pve-ha-lrm": "inactive"}),
     ),
     Case("SVC-W-0003", host_storage_findings, three_nodes, pve02_answers("statistics", "started 1\nstarted 1\n")),
     Case("STO-W-0001", storage_check_findings, three_nodes, storage_status("tank zfspool active 1000 960 40 96.00%")),

@@ -60,7 +60,7 @@ def ha_error(world: World) -> None:
 
 
 def stop_ha_services(world: World) -> None:
-    answers("pve02", "ha-units", "inactive\ninactive\nactive\n")(world)
+    world["pve02"].units |= {"watchdog-mux": "inactive", "pve-ha-crm": "inactive"}
     world.ha.lrm_ages["pve02"] = 600
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.host.services import JournalEntry, parse_stopped_daemons, parse_unit_journals
+from pvefleet.facts.host.services import UNIT_JOURNALS, JournalEntry, parse_unit_journals
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.reports import nodes_report, status_report
@@ -45,8 +45,9 @@ def stop(world: World, journals: dict[str, Sequence[str]]) -> None:
     text = "".join(
         f"unit {unit}\n" + "".join(f"{NOW:.6f} pve02 {line}\n" for line in lines) for unit, lines in journals.items()
     )
-    daemons = "".join(f"{unit}\n" for unit in journals if unit in ("pvedaemon", "pveproxy", "pvestatd"))
-    world["pve02"].overrides |= {"unit-journals": (0, text, ""), "stopped-daemons": (0, daemons, "")}
+    world["pve02"].overrides["unit-journals"] = (0, text, "")
+    for unit, lines in journals.items():
+        world["pve02"].units[unit] = "failed" if any("Failed with result" in line for line in lines) else "inactive"
 
 
 def status(world: World) -> Sequence[Finding]:
@@ -132,17 +133,17 @@ def test_a_stopped_pveproxy_is_one_finding_in_each_report() -> None:
 def test_check_reports_a_stopped_pvestatd_once() -> None:
     world = World()
     stop(world, {"pvestatd": failed_start("pvestatd", "Can't locate PVE/Storage.pm in @INC")})
-    world["pve02"].overrides["units"] = (0, "active\n" * 5 + "failed\nactive\n", "")
     (finding,) = check_report(world.facts(*SERVICE_SECTIONS, HEALTH), only=["SVC"]).findings
 
-    assert finding.evidence[0] == "journal of pvestatd: Can't locate PVE/Storage.pm in @INC"
+    assert finding.evidence[1] == "journal of pvestatd: Can't locate PVE/Storage.pm in @INC"
 
 
 @pytest.mark.parametrize(("uptime", "codes"), [(200, []), (900, ["SVC-W-0001"])])
-def test_a_daemon_that_was_never_started_is_no_fault_during_the_boot(uptime: int, codes: list[str]) -> None:
+def test_a_queued_daemon_is_no_fault_during_the_boot(uptime: int, codes: list[str]) -> None:
     world = World()
     world["pve02"].uptime = uptime
     stop(world, {"pveproxy": ()})
+    world.queue("pve02", "pveproxy")
 
     assert [finding.code for finding in status(world)] == codes
 
@@ -169,10 +170,7 @@ def test_service_sources_read_only_the_journals_of_stopped_units(tmp_path: Path)
         shell = shell.replace("/run/systemd/units", "@@").replace("/run/systemd", "@@").replace("/etc/", "@@/etc/")
         return 'journalctl() { echo "1.5 pve01 systemd[1]: $5"; }\n' + shell.replace("@@", str(tmp_path))
 
-    answers = local_sources.run_sources(
-        *(replace(s, shell=moved(s.shell), seconds=60) for x in SERVICE_SECTIONS for s in x.sources)
-    )
+    answers = local_sources.run_sources(*(replace(s, shell=moved(s.shell), seconds=60) for s in UNIT_JOURNALS.sources))
 
-    assert parse_stopped_daemons(answers).value == ("pvestatd",)
     stopped = ("pvestatd", "ceph-osd@2")
     assert parse_unit_journals(answers).value == {unit: (JournalEntry(1.5, "systemd", unit),) for unit in stopped}

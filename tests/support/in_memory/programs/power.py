@@ -70,6 +70,7 @@ def boot(stage: Stage, name: str) -> None:
     node.unreachable, node.pmxcfs, node.boot_number = None, "stopped", node.boot_number + 1
     node.uptime = 30.0 if stage.is_live else node.uptime
     node.units, node.unit_exits = dict.fromkeys(SERVICES, "inactive"), {}
+    node.queued_units, node.unit_restarts = set(), {}
     if name in world.ha.lrm_statuses:
         world.ha.lrm_statuses[name]["state"] = WAIT
     unused = {COROSYNC} if node.corosync == "absent" else set()

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 def start(stage: Stage, name: str, unit: str, *, at_once: bool = False) -> None:
     """Start a service unless it is running. With *at_once*, corosync joins without its usual delay."""
     world, node = stage.world, stage.world[name]
+    node.queued_units.discard(unit)
     if world.is_active(name, unit):
         return
     try:
@@ -48,6 +49,7 @@ def stop(stage: Stage, name: str, unit: str, error: str = "") -> None:
     An LRM is only asked to stop, and stays active until it has ended.
     """
     world, node = stage.world, stage.world[name]
+    node.queued_units.discard(unit)
     if not world.is_active(name, unit):
         return
     node.unit_exits[unit] = (node.now, error)

@@ -120,9 +120,6 @@ class DefaultAnswers:
     def _corosync_version(self, node: WorldNode) -> Answer:
         return 0, "Corosync Cluster Engine, version '3.1.9'\nCopyright (c) 2006-2021 Red Hat, Inc.\n", ""
 
-    def _units(self, node: WorldNode) -> Answer:
-        return 0, "active\n" * 7, ""
-
     def _corosync_log(self, node: WorldNode) -> Answer:
         return 0, "", ""
 

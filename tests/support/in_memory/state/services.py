@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 from pvefleet.core.errors import UnreachableReason
+from pvefleet.facts.host.services import UNITS
 from tests.support.in_memory.node import (
     COROSYNC,
-    CRM,
-    LRM,
     PMXCFS,
     QDEVICE,
-    SCHEDULER,
     SERVICES,
     SSH,
     STARTALL,
-    WATCHDOG,
-    WEB_DAEMONS,
     Answer,
     WorldNode,
 )
@@ -42,13 +38,33 @@ class Services:
         """Check that a unit has a process on a node that has power."""
         return self.nodes[name].is_powered and self.unit_state(name, unit) in ("active", "deactivating")
 
-    def _ha_units(self, node: WorldNode) -> Answer:
-        states = [self.unit_state(node.name, unit) for unit in (WATCHDOG, CRM, LRM)]
-        return 0 if "active" in states else 3, "".join(f"{state}\n" for state in states), ""
+    def _unit_states(self, node: WorldNode) -> Answer:
+        blocks = []
+        for unit in UNITS:
+            # The firewall is not modeled.
+            state = self.unit_state(node.name, unit) if unit in SERVICES else node.units.get(unit, "active")
+            restarts, active_since = node.unit_restarts.get(unit, (0, 10.0))
+            blocks.append(
+                f"NRestarts={restarts}\nId={unit}.service\nActiveState={state}\n"
+                f"UnitFileState={'disabled' if unit in node.disabled_units else 'enabled'}\n"
+                f"ActiveEnterTimestampMonotonic={active_since * 1e6:.0f}\n"
+                f"Job={74 if unit in node.queued_units or state == 'activating' else ''}\n"
+            )
+        return 0, "\n".join(blocks), ""
 
-    def _stopped_daemons(self, node: WorldNode) -> Answer:
-        watched = (*WEB_DAEMONS, *([SCHEDULER] if SCHEDULER in node.disabled_units else []))
-        return 0, "".join(f"{unit}\n" for unit in watched if not self.is_active(node.name, unit)), ""
+    def queue(self, name: str, *units: str) -> None:
+        """Let *units* wait for their start, as they do behind pveproxy on a node that has booted without quorum."""
+        self.nodes[name].units |= dict.fromkeys(units, "inactive")
+        self.nodes[name].queued_units.update(units)
+
+    def _loop_journals(self, node: WorldNode) -> Answer:
+        text = ""
+        for unit in node.unit_restarts:
+            start = f"systemd[1]: Starting {unit}.service..."
+            failure = f"systemd[1]: {unit}.service: Failed with result 'exit-code'."
+            lines = (start, f"{unit}[900]: {node.start_errors.get(unit, 'exiting')}", failure) * 3 + (start,)
+            text += f"unit {unit}\n" + "".join(f"{node.now:.6f} {node.name} {line}\n" for line in lines)
+        return 0, text, ""
 
     def _unit_journals(self, node: WorldNode) -> Answer:
         text = ""
