@@ -14,7 +14,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.state_machine import Phase
-from pvefleet.facts.replay.older_outputs import POOLS_OF_PAUSED_VMS
+from pvefleet.facts.replay.older_outputs import POOLS_OF_PAUSED_VMS, UPGRADED_SERVICES
 from pvefleet.facts.section import all_sections
 from tests.parsers.cases import valid_cases
 from tests.released.monitoring import alert_fields, metrics
@@ -42,7 +42,7 @@ def names() -> Iterator[str]:
 def stored_names() -> Iterator[str]:
     """Yield the names that recordings and journals can contain. The stored fixtures do not have all of them."""
     yield from (f"procedure {name}" for name in PROCEDURES)
-    yield from (f"section {name}" for name in (*all_sections(), POOLS_OF_PAUSED_VMS))
+    yield from (f"section {name}" for name in (*all_sections(), POOLS_OF_PAUSED_VMS, UPGRADED_SERVICES))
     yield from (f"state of a run {name}" for name in RunState)
     yield from (f"phase of a step {name}" for name in Phase)
 

@@ -78,8 +78,6 @@ set -- /var/lib/apt/lists/*_InRelease
 [ ! -e "$1" ] || { date +%s && stat -c %Z "$@"; }
 """
 AGE_SOURCE = Source("package-lists-age", _AGE, 5)
-_UNITS = ("pvedaemon", "pveproxy", "pvestatd", "pvescheduler", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
-_SERVICES_SOURCE = Source("upgraded-services", f"systemctl is-active {' '.join(_UNITS)}; true", 5)
 
 
 def parse_packages(answers: Answers) -> Seen[PackageState]:
@@ -133,17 +131,6 @@ def _oldest_age(text: str) -> int | None:
     return max(0, int(times[0]) - min(map(int, times[1:]))) if times else None
 
 
-def _parse_services(answers: Answers) -> Seen[tuple[str, ...]]:
-    return answers.read("upgraded-services", "systemctl is-active", _active_units)
-
-
-def _active_units(text: str) -> tuple[str, ...]:
-    states = text.split()
-    if len(states) != len(_UNITS):
-        raise ParseError("systemctl is-active", f"expected {len(_UNITS)} states", excerpt=text[:80])
-    return tuple(unit for unit, state in zip(_UNITS, states, strict=True) if state == "active")
-
-
 PACKAGES = ParsedSection("packages", SOURCES, parse_packages)
 """The state of the node's packages: upgrades by pvefleet, half-installed packages and kept configuration files."""
 UPGRADE = ParsedSection("upgrade", UPGRADE_SOURCES, parse_upgrade)
@@ -152,5 +139,3 @@ PACKAGE_CHANGES = ParsedSection("package-changes", (CHANGES_SOURCE,), _parse_cha
 """How the installed packages differ from those before pvefleet's last upgrade."""
 LISTS_AGE = ParsedSection("package-lists-age", (AGE_SOURCE,), _parse_age)
 """Seconds since apt last verified its oldest package list; None if there are no lists."""
-SERVICES = ParsedSection("upgraded-services", (_SERVICES_SOURCE,), _parse_services)
-"""The active services among those that an upgrade restarts."""

@@ -14,7 +14,7 @@ from pvefleet.facts.host.services import BOOT_SECONDS, HA_DAEMONS, SCHEDULER, ST
 from pvefleet.facts.pve.ssh_journal import REASON
 from pvefleet.facts.sources import Answer
 
-POOLS_OF_PAUSED_VMS = "pools-of-paused-vms"
+POOLS_OF_PAUSED_VMS, UPGRADED_SERVICES = "pools-of-paused-vms", "upgraded-services"
 _PVESM_ROW = re.compile(r"(?m)^((\S+?):\S+) +(\S+) +backup +(?:~?(\d+)|-) +(\d+) *$")
 _TIME_IN_VOLID = re.compile(r"(?:/vzdump-|:backup/)(qemu|lxc|vm|ct)[-/]\d+[-/]([-\d_T:]{19})(Z$|\.)")
 _END_OF_SCRIPT = "\n@probe 0 script\n"
@@ -29,7 +29,7 @@ def current_sections(names: Collection[str], sources: Collection[str]) -> set[st
 
     Earlier releases read the device mapper in a section of its own, and only if an I/O error had paused a VM.
     """
-    current = set(names) - {POOLS_OF_PAUSED_VMS}
+    current = set(names) - {POOLS_OF_PAUSED_VMS, UPGRADED_SERVICES}
     if POOLS_OF_PAUSED_VMS in names and "dm-status" in sources:
         current.add("device-mapper")
     return current

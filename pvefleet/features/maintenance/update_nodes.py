@@ -33,7 +33,7 @@ from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import OnResume, Step, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.host.packages import SERVICES
+from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNIT_STATES, WEB_DAEMONS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.section import Reads
@@ -50,6 +50,7 @@ from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.membership import is_standalone_host
 from pvefleet.model.quorum import qdevice, votes
 from pvefleet.model.quorum.timers import cluster_timers
+from pvefleet.model.services import ServiceState, service_state
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 
 _GATE_TIMEOUT = 900.0
@@ -95,7 +96,7 @@ class Update(Procedure[UpdatePremise]):
     traits = Traits(
         depends_on=("quorum", "guest_processes", "ha.watchdog"), members_only=True, edits_cluster_files=False
     )
-    reads: ClassVar[Reads] = update_need.READS | guest_state.READS | {COROSYNC, SERVICES}
+    reads: ClassVar[Reads] = update_need.READS | guest_state.READS | {COROSYNC, UNIT_STATES}
 
     nodes: tuple[str, ...]
     accepted: tuple[str, ...] = ()
@@ -211,7 +212,7 @@ class Update(Procedure[UpdatePremise]):
         yield VerificationStep(
             id=f"services/{node}",
             title=f"wait until the services on {node} are running and HA manages its guests again",
-            reads=frozenset({HA, SERVICES}),
+            reads=frozenset({HA}),
             done=(
                 partial(_services_are_active, node=node, services=turn.services),
                 partial(_lrm_has_resumed, node=node),
@@ -251,10 +252,12 @@ class Update(Procedure[UpdatePremise]):
 
 
 def _turn_of(facts: ClusterFacts, node: str) -> UpdateTurn:
-    lists, services = update_packages.apt_update_count(facts, node), facts.node(node)[SERVICES].or_none
-    if lists is None or services is None:
+    lists = update_packages.apt_update_count(facts, node)
+    states = {unit: service_state(facts.node(node), unit) for unit in (*WEB_DAEMONS, SCHEDULER, *HA_DAEMONS)}
+    if lists is None or not all(state.is_read for state in states.values()):
         raise Refused(f"the {'package' if lists is None else 'service'} status of {node} could not be read")
     promises = guest_state.promise_unchanged(guest for guest in guest_inventory(facts).guests if guest.node == node)
+    services = tuple(unit for unit, state in states.items() if state.value.is_up)
     return UpdateTurn(node, lists, services, tuple(promise for promise in promises if promise.running))
 
 
@@ -290,8 +293,7 @@ def _no_task_runs(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def _services_are_active(facts: ClusterFacts, *, node: str, services: Sequence[str]) -> Verdict:
-    active = facts.node(node)[SERVICES].value
-    down = [service for service in services if service not in active]
+    down = [unit for unit in services if service_state(facts.node(node), unit).value is not ServiceState.RUNNING]
     return unmet(f"services are not running on {node} after the upgrade: {', '.join(down)}") if down else MET
 
 

@@ -80,10 +80,15 @@ def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_re
 
 
 @pytest.mark.slow
-def test_node_update_stops_when_services_are_not_running_after_the_upgrade(stage: Stage) -> None:
-    stage.call_later(
-        30.0, lambda: stage.world["pve03"].overrides.update({"upgraded-services": (0, "failed\n" * 7, "")})
-    )
+@pytest.mark.parametrize("fault", ["failed", "restart-loop"])
+def test_node_update_stops_when_services_are_not_running_after_the_upgrade(stage: Stage, fault: str) -> None:
+    node = stage.world["pve03"]
+
+    def restart_again() -> None:
+        node.unit_restarts["pveproxy"] = (7, node.uptime)
+        stage.call_later(5.0, restart_again)
+
+    stage.call_later(30.0, (lambda: node.units.update(pveproxy="failed")) if fault == "failed" else restart_again)
 
     report = run(stage, Update(("pve03", "pve01")))
 

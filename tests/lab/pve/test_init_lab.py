@@ -85,7 +85,7 @@ class TestServices:
         assert code == 3
         assert "Active: inactive (dead)" in out
         shell.out("pve01", "systemctl start pvestatd")
-        assert "Active: active (exited)" in shell.out("pve01", "systemctl status pvestatd")
+        assert re.search(r"Active: active \((exited|running)\)", shell.out("pve01", "systemctl status pvestatd"))
 
     def test_systemctl_restart_gives_the_service_a_new_main_pid(self, shell: Shell) -> None:
         pid = shell.out("pve01", "systemctl show corosync -p MainPID --value")

@@ -87,6 +87,15 @@ def routes(node: ReplayNode) -> object:
 
 
 @reads(
+    rows("debian-13/systemctl/firewalls debian-13/ip/routes-4 debian-13/ip/routes-6", False, ("stat",)),
+    failing("debian-13/systemctl/firewalls-no-bus", FAILED),
+)
+def firewall_is_running(node: ReplayNode) -> object:
+    node.write(CLUSTER_FILE, "[OPTIONS]\nenable: 1\n")
+    return known(node.facts(FIREWALL)).running
+
+
+@reads(
     rows(
         "debian-13/ip/neighbors debian-13/getent/addresses",
         [

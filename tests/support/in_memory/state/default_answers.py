@@ -111,9 +111,6 @@ class DefaultAnswers:
     def _package_lists_age(self, node: WorldNode) -> Answer:
         return 0, "1800007200\n1800003600\n1800000000\n", ""
 
-    def _upgraded_services(self, node: WorldNode) -> Answer:
-        return 0, "active\n" * 7, ""
-
     def _ceph_services(self, node: WorldNode) -> Answer:
         return 0, "", ""
 
