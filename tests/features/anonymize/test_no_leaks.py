@@ -35,6 +35,7 @@ from pvefleet.features.anonymize.outputs import TEXT_SOURCES
 from pvefleet.features.anonymize.poll import AnonymizedPoll, anonymize_poll
 from pvefleet.features.anonymize.pseudonyms import Pseudonyms
 from pvefleet.features.status.check import checked_sections
+from tests.outputs.replay import Capture
 
 MARKER = "zqmarker"
 DIGEST = hashlib.sha256(MARKER.encode())
@@ -240,3 +241,11 @@ def test_pseudonyms_of_addresses_keep_their_subnets_and_kinds(address, length: i
 @pytest.mark.parametrize("text", ["203.0.113.77", "52:54:00:12:34:56", DIGEST.hexdigest()])
 def test_pseudonyms_cannot_be_recomputed_without_the_key(text: str) -> None:
     assert Pseudonyms(b"one").mask(text) != Pseudonyms(b"other").mask(text)
+
+
+@pytest.mark.parametrize("capture", ["states-queued", "states-restart-loop"])
+@pytest.mark.parametrize("microseconds", ["7", "712345678", "7123456789012", "71234567890123"])
+def test_the_states_of_units_are_kept(capture: str, microseconds: str) -> None:
+    text = re.sub(r"Monotonic=\d+", f"Monotonic={microseconds}", Capture(f"debian-13/systemctl/{capture}").text)
+
+    assert masked_text(text, "unit-states") == text
