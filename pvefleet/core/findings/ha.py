@@ -108,6 +108,7 @@ LRM_STOPPING = Kind(
         "systemctl start pve-ha-lrm",
         node="{subject}",
         condition="Unless the node is rebooting",
+        effect="starts a unit",
     ),
     acceptable=True,
 )
@@ -286,7 +287,9 @@ HA_DAEMON_DOWN = Kind(
     "HAV-W-0027",
     "HA service is not running",
     "Without pve-ha-crm, the node cannot become CRM master. Without watchdog-mux, the node's LRM cannot become active.",
-    native_step("Start the HA services on {subject}", "systemctl start {units}", node="{subject}"),
+    native_step(
+        "Start the HA services on {subject}", "systemctl start {units}", node="{subject}", effect="starts a unit"
+    ),
     acceptable=True,
     fails=ObjectKind.SERVICE,
 )

@@ -94,6 +94,7 @@ SERVICE_DOWN = Kind(
         "Start the service and check its log on {subject}",
         "systemctl start {unit}; journalctl -u {unit} -n 50",
         node="{subject}",
+        effect="starts a unit",
     ),
     acceptable=True,
     fails=ObjectKind.SERVICE,

@@ -164,7 +164,10 @@ NOT_MEMBER_BUT_RESPONDS = Kind(
     "responds. The node is not down, and its guests may be running.",
     remark("Do not start the node's guests on another node"),
     native_step(
-        "Start its services at the console, on {subject}", "systemctl start ssh corosync pve-cluster", node="{subject}"
+        "Start its services at the console, on {subject}",
+        "systemctl start ssh corosync pve-cluster",
+        node="{subject}",
+        effect="starts a unit",
     ),
     pvefleet_step("Show the node's signs of life", TaskCall("node.evidence {subject}")),
     fails=ObjectKind.NETWORK,

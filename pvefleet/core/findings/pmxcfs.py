@@ -15,6 +15,7 @@ PMXCFS_NOT_RUNNING = Kind(
         "Start pmxcfs and check its log on {subject}",
         "systemctl start pve-cluster; journalctl -u pve-cluster -n 50",
         node="{subject}",
+        effect="starts a unit",
     ),
     fails=ObjectKind.SERVICE,
 )
@@ -97,6 +98,7 @@ ISOLATED_NODE_WOULD_OVERWRITE = Kind(
         "Then reconnect the node and start the services on {subject}",
         "systemctl start corosync pve-cluster",
         node="{subject}",
+        effect="starts a unit",
     ),
 )
 

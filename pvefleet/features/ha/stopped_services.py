@@ -53,7 +53,7 @@ def start_services_fix(facts: ClusterFacts, view: HaModel, node: HaNode) -> Fix:
         return ()
     name, start = node.name, f"systemctl start {units}"
     if WATCHDOG_MUX not in units or not _has_logged(facts, name, _BUSY):
-        return (native_step(f"Start the HA services on {name}", start, node=name),)
+        return (native_step(f"Start the HA services on {name}", start, node=name, effect="starts a unit"),)
     return (
         remark("Another process has opened the watchdog device"),
         native_step(
@@ -65,7 +65,7 @@ def start_services_fix(facts: ClusterFacts, view: HaModel, node: HaNode) -> Fix:
             "set RuntimeWatchdogSec=off in /etc/systemd/system.conf or its drop-in", condition="If its PID is 1"
         ),
         native_step(f"reload systemd on {name}", "systemctl daemon-reexec", node=name, condition="After that change"),
-        native_step(f"Then start the HA services on {name}", start, node=name),
+        native_step(f"Then start the HA services on {name}", start, node=name, effect="starts a unit"),
     )
 
 

@@ -153,7 +153,12 @@ def _with_reason(facts: ClusterFacts, finding: Finding) -> Finding:
             if finding.code == PMXCFS_NOT_RUNNING:
                 finding = _with_pmxcfs_cause(facts, node, finding)
             elif finding.code in _NEED_SCHEDULER:
-                start = native_step(f"Start the scheduler on {node.name}", f"systemctl start {unit}", node=node.name)
+                start = native_step(
+                    f"Start the scheduler on {node.name}",
+                    f"systemctl start {unit}",
+                    node=node.name,
+                    effect="starts a unit",
+                )
                 finding = finding.with_advice((start,))
             if finding.failure is None or not finding.failure.reason:
                 finding = _with_failure(finding, node, unit)
@@ -166,7 +171,7 @@ def _with_failure(finding: Finding, node: NodeFacts, unit: str) -> Finding:
     reason, failed_at = _reason(journals[unit]), _failure_times(journals[unit])
     alike = [other for other in journals if other == unit or (reason and _reason(journals[other]) == reason)]
     attempts = sum(len(_failure_times(journals[other])) for other in alike)
-    starts = any(command.startswith("systemctl start ") for command in finding.commands[:1])
+    starts = next((step.effect for step in finding.advice if step.command), "") == "starts a unit"
     has_no_cause = kind_by_code(finding.code).has_generic_fix(finding) or starts
     failure = Failure(
         ObjectKind.SERVICE,
