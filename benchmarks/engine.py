@@ -26,10 +26,10 @@ from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep, Step
-from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.facts.section import Section
+from pvefleet.model.cluster import reconcile
 from pvefleet.model.verdict import MET, Verdict, unmet
 from pvefleet.transport.fanout import fan_out
 from tests.support.in_memory.world import World
@@ -134,7 +134,7 @@ class _Cluster:
     nodes: dict[str, Node] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.facts = assemble(World(self.count).poll(COROSYNC))
+        self.facts = reconcile(World(self.count).poll(COROSYNC))
         self.nodes = {node.name: _InstantNode(node.name, self) for node in self.facts.nodes}
 
     def site(self) -> RunContext:

@@ -48,9 +48,9 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport, RunEvent, RunReport
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.identity import require_matching_identity
 from pvefleet.model.nodes.standing import without_unjoined_nodes
 from pvefleet.model.quorum import expected_votes as expected
@@ -124,7 +124,7 @@ def run_context_for(
     other_clusters = OtherClusters(fleet, statements)
     seen_alive: set[str] = set()
 
-    def collect_facts(reads: Reads) -> ClusterFacts:
+    def collect_facts(reads: Reads) -> Cluster:
         nonlocal members, expected_up, responsive
         needs_evidence = EVIDENCE in reads
         if needs_evidence and presumed_down:

@@ -15,9 +15,9 @@ from pvefleet.transport.waiting import WaitTracker
 
 if TYPE_CHECKING:
     from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts
-    from pvefleet.facts.cluster_facts import ClusterFacts
     from pvefleet.facts.replay.memory import MemoryRecording
     from pvefleet.facts.section import Section
+    from pvefleet.model.cluster import Cluster
 
 T = TypeVar("T")
 
@@ -121,19 +121,19 @@ class Fleet:
         with self.waits.waiting_for([node.name for node in nodes]) as heard:
             return fan_out(nodes, work, limit=self.policy.parallel, seconds=limit, on_outcome=heard)
 
-    def facts(self, *sections: Section) -> ClusterFacts:
+    def facts(self, *sections: Section) -> Cluster:
         """Collect BASE and *sections* from every node of the cluster, with one script and one round trip per node."""
-        from pvefleet.facts import advice_needs, cluster
+        from pvefleet.facts import advice_needs
         from pvefleet.facts.base import BASE
 
         if self.offline is not None:
             needed = {section for need in advice_needs.NEEDS for section in need.sections}
             saved = self.offline.sections & needed.difference(sections)
-            return cluster.assemble(replace(self.offline, sections=saved | {BASE, *sections}, advice_sections=saved))
+            return _reconcile(replace(self.offline, sections=saved | {BASE, *sections}, advice_sections=saved))
         if self.replay is not None:
             from pvefleet.facts.replay import recording
 
-            return cluster.assemble(recording.load(self.replay, frozenset(sections)))
+            return _reconcile(recording.load(self.replay, frozenset(sections)))
         raw, facts = self.poll(*sections)
         if isinstance(self.record, Path):
             from pvefleet.facts.replay import recording
@@ -150,7 +150,7 @@ class Fleet:
             self.record.poll = raw
         return facts
 
-    def poll(self, *sections: Section) -> tuple[RawFacts, ClusterFacts]:
+    def poll(self, *sections: Section) -> tuple[RawFacts, Cluster]:
         """Poll the nodes. Return their raw output and the facts parsed from it."""
         from pvefleet.facts import advice_needs, cluster, follow_up_poll
 
@@ -165,7 +165,7 @@ class Fleet:
         def ask(names: Sequence[str], question: cluster.FactsScript) -> follow_up_poll.Readings:
             return self.read_nodes(question, [node for node in self.nodes if node.name in names])
 
-        def read() -> tuple[RawFacts, ClusterFacts]:
+        def read() -> tuple[RawFacts, Cluster]:
             raw = cluster.poll_nodes(
                 self.entries,
                 facts_script,
@@ -180,10 +180,9 @@ class Fleet:
                 on_busy=self.waits.note_busy,
             )
             raw = replace(follow_up_poll.with_sections(raw, deferred, ask), advice_sections=for_advice)
-            return raw, cluster.assemble(raw)
+            return raw, _reconcile(raw)
 
         raw, facts = read()
-        # The model is imported only now, so that its import does not delay the poll.
         from pvefleet.model.authority import views_are_from_different_moments
 
         if views_are_from_different_moments(facts):
@@ -192,7 +191,7 @@ class Fleet:
         completed = follow_up_poll.with_advice_sections(completed, facts, ask)
         completed = follow_up_poll.with_black_boxes(completed, facts, ask)
         completed = follow_up_poll.with_isolated_networks(completed, facts, ask)
-        return completed, facts if completed is raw else cluster.assemble(completed)
+        return completed, facts if completed is raw else _reconcile(completed)
 
     def read_nodes(self, facts_script: FactsScript, nodes: Sequence[Node]) -> tuple[Outcome[NodeReading], ...]:
         """Run a facts script on *nodes* in parallel, with timeouts that follow each node's load."""
@@ -213,3 +212,10 @@ class Fleet:
         """Close every connection."""
         fleets = (each for fleet in (self, *self.clusters) for each in (fleet, *fleet._others.values()))
         close_all(node for fleet in fleets for node in fleet.nodes)
+
+
+def _reconcile(raw_facts: RawFacts) -> Cluster:
+    """Return the model of a poll. The model is imported only now, so that its import does not delay the poll."""
+    from pvefleet.model import cluster
+
+    return cluster.reconcile(raw_facts)

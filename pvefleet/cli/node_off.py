@@ -30,14 +30,13 @@ from pvefleet.engine.planning import Planned
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport
 from pvefleet.engine.statements import StandingStatement
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.checks import (
     UNREACHABLE_BMC_CAUTION,
     checked_reading,
     needs_only_statement,
     needs_statement_for_bmc,
 )
-from pvefleet.model.membership import membership
 
 
 @dataclass(slots=True)
@@ -132,13 +131,13 @@ def establish_off(fleet: Fleet, planned: Planned, accepts: Sequence[Accept], *, 
     return result
 
 
-def _can_be_powered_off(facts: ClusterFacts, proof: Proof, entries: dict[str, NodeEntry]) -> bool:
+def _can_be_powered_off(facts: Cluster, proof: Proof, entries: dict[str, NodeEntry]) -> bool:
     """Check that a node that is not down has a BMC, and is of no use: it is no member, and runs no commands."""
     return proof.alive and entries[proof.node].bmc is not None and not _is_in_service(facts, proof.node)
 
 
-def _is_in_service(facts: ClusterFacts, node: str) -> bool:
-    return bool(membership(facts).seen_by(node)) or facts.responding_node(node) is not None
+def _is_in_service(facts: Cluster, node: str) -> bool:
+    return bool(facts.membership.seen_by(node)) or facts.responding_node(node) is not None
 
 
 def _plan_if_off(planned: Planned, nodes: Collection[str], accepts: Sequence[Accept]) -> Planned:
@@ -173,7 +172,7 @@ def _ask_for_statement(proof: Proof) -> str:
     return with_prefix(without_prefix(how)) if needs_statement_for_bmc(proof) else how
 
 
-def _offer_power_off(fleet: Fleet, entry: NodeEntry, facts: ClusterFacts) -> bool:
+def _offer_power_off(fleet: Fleet, entry: NodeEntry, facts: Cluster) -> bool:
     """Power off a node whose BMC reports power on, if the operator agrees. Return whether it was powered off."""
     from pvefleet.cli.views.prompt import ask_yes
 
@@ -186,7 +185,7 @@ def _offer_power_off(fleet: Fleet, entry: NodeEntry, facts: ClusterFacts) -> boo
         return False
     # The operator may have taken an hour to answer.
     facts = skip_direct_logins(fleet, [name]).facts()
-    if _is_in_service(facts, name) or membership(facts).main is None:
+    if _is_in_service(facts, name) or facts.membership.main is None:
         raise Refused(
             f"refused, no changes were made: {name} may have rejoined the cluster while the prompt was open",
             hint=pvefleet_step("check the cluster", TaskCall("cluster.status")),

@@ -13,12 +13,12 @@ from pvefleet.cli.skipped_node import skip_direct_logins, skip_unresponsive_node
 from pvefleet.core.evidence import OperatorStatement, Proof
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import STANDBYS, OtherCluster, Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.build_evidence import build_site_evidence
 from pvefleet.model.evidence.checks import evaluate_other_site
 from pvefleet.transport.fanout import start_in_background
@@ -27,7 +27,7 @@ SECTIONS = (GUESTS, GUEST_CONFIGS, HELD_GUESTS, TAKEOVERS, TASK_HISTORY, LAST_SH
 """What is read from another cluster."""
 
 
-def read_other_clusters(fleet: Fleet, names: Iterable[str]) -> tuple[ClusterFacts, ...]:
+def read_other_clusters(fleet: Fleet, names: Iterable[str]) -> tuple[Cluster, ...]:
     """Return the facts of those of the clusters that hosts.toml lists, without evidence."""
     others = filter(None, map(fleet.other_cluster, names))
     polls = [start_in_background(partial(other.facts, *SECTIONS)) for other in others]
@@ -41,12 +41,12 @@ def without_prompts(fleet: Fleet, names: Iterable[str]) -> list[str]:
     return [name for name in names if name not in prompting]
 
 
-def read_standbys(fleet: Fleet) -> tuple[ClusterFacts, ...]:
+def read_standbys(fleet: Fleet) -> tuple[Cluster, ...]:
     """Return the facts of the declared standbys for a report, which must not prompt for a login to them."""
     return read_other_clusters(fleet, without_prompts(fleet, fleet.standby_names))
 
 
-def with_standbys(fleet: Fleet, facts: ClusterFacts, standbys: tuple[ClusterFacts, ...] | None = None) -> ClusterFacts:
+def with_standbys(fleet: Fleet, facts: Cluster, standbys: tuple[Cluster, ...] | None = None) -> Cluster:
     """Return *facts* with the declared standbys. *standbys* is the result of :func:`read_standbys`, if it is known."""
     if not fleet.standby_names:
         return facts
@@ -64,7 +64,7 @@ class OtherClusters:
         self._silent: dict[str, list[str]] = {}
         self._standbys: dict[str, Fleet] = {}
 
-    def add_to(self, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
+    def add_to(self, facts: Cluster, reads: Reads) -> Cluster:
         """Return *facts* with the other clusters that *reads* requests."""
         names = {item.name for item in reads if isinstance(item, OtherCluster) and not item.standbys}
         if "" in names:
@@ -84,21 +84,21 @@ class OtherClusters:
         for monitor in self._monitors.values():
             monitor.stop()
 
-    def _read_standby(self, standby: Fleet) -> ClusterFacts:
+    def _read_standby(self, standby: Fleet) -> Cluster:
         # Only the first poll of a run waits for a standby that is unreachable.
         standby = self._standbys.get(standby.cluster, standby)
         facts = standby.facts(*SECTIONS)
         self._standbys[standby.cluster] = skip_unresponsive_nodes(standby, [node.name for node in facts.nodes], facts)
         return facts
 
-    def _read(self, other: Fleet, own: ClusterFacts) -> ClusterFacts:
+    def _read(self, other: Fleet, own: Cluster) -> Cluster:
         # The probes would find a node that has returned, so only the first poll waits for its login to time out.
         facts = skip_direct_logins(other, self._silent.get(other.cluster, ())).facts(*SECTIONS)
         proofs = self._proofs(other, facts, own)
         self._silent[other.cluster] = [proof.node for proof in proofs if not proof.alive]
         return replace(facts, proofs=proofs)
 
-    def _proofs(self, other: Fleet, facts: ClusterFacts, own: ClusterFacts) -> tuple[Proof, ...]:
+    def _proofs(self, other: Fleet, facts: Cluster, own: Cluster) -> tuple[Proof, ...]:
         unread = {node.name for node in facts.nodes if not node.responded}
         # The addresses of corosync links are private to their site, and may belong to other hosts here.
         entries = [replace(entry, links=()) for entry in other.entries if entry.name in unread]

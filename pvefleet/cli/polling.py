@@ -22,7 +22,7 @@ from pvefleet.transport.fanout import start_in_background
 if TYPE_CHECKING:
     from pvefleet.cli.evidence.liveness_monitor import LivenessMonitor
     from pvefleet.core.evidence import OperatorStatement, Proof
-    from pvefleet.facts.cluster_facts import ClusterFacts
+    from pvefleet.model.cluster import Cluster
 
 _LOGIN_SECONDS = 5.0
 _MAX_FACTS_AGE = 0.3
@@ -35,7 +35,7 @@ _PROBE_RETRY_DELAYS = (3.0, 3.0)
 class TimedFacts:
     """The result of one poll: the facts, the sections read, and the start and end on the local monotonic clock."""
 
-    facts: ClusterFacts
+    facts: Cluster
     sections: frozenset[Section]
     started: float
     ended: float
@@ -63,7 +63,7 @@ def observe(
     monitor: LivenessMonitor,
     statements: Mapping[str, OperatorStatement],
     qnetd_address: str = "",
-) -> ClusterFacts:
+) -> Cluster:
     """Return the facts, including EVIDENCE, QNETD and login tests if *reads* requests them.
 
     A busy peer can miss a round of probes. If that leaves too few vantage points, the whole poll is repeated, unless
@@ -87,7 +87,7 @@ def _observe_once(
     monitor: LivenessMonitor,
     statements: Mapping[str, OperatorStatement],
     qnetd_address: str,
-) -> ClusterFacts:
+) -> Cluster:
     from pvefleet.model.quorum import expected_votes as expected
 
     began = fleet.environment.monotonic()
@@ -110,7 +110,7 @@ def _observe_once(
     )
 
 
-def read_without_evidence(fleet: Fleet, reads: Reads, qnetd_address: str = "") -> ClusterFacts:
+def read_without_evidence(fleet: Fleet, reads: Reads, qnetd_address: str = "") -> Cluster:
     """Return the facts of :func:`observe` without EVIDENCE. Logins are tested while the cluster is being read."""
     logins = [item.node for item in reads if isinstance(item, Login)]
     login_results = start_in_background(partial(try_logins, fleet, logins)) if logins else None
@@ -130,7 +130,7 @@ def query_qnetd(fleet: Fleet, address: str) -> QnetdFacts:
 
 
 def _proofs(
-    fleet: Fleet, facts: ClusterFacts, monitor: LivenessMonitor, statements: Mapping[str, OperatorStatement]
+    fleet: Fleet, facts: Cluster, monitor: LivenessMonitor, statements: Mapping[str, OperatorStatement]
 ) -> tuple[Proof, ...]:
     """Return the evidence for each offline node. Blocks until all observers have checked for signs of life."""
     from pvefleet.cli.evidence.command import gather_evidence, required_level

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import NodeError, NodeUnfit, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import is_in_nodelist
 
 
@@ -38,7 +38,7 @@ def unresponsive_node(name: str, reason: str) -> Node:
     return SkippedNode(name, Unreachable(name, reason, reason=UnreachableReason.TIMEOUT))
 
 
-def restrict_to_polled_nodes(fleet: Fleet, facts: ClusterFacts) -> Fleet:
+def restrict_to_polled_nodes(fleet: Fleet, facts: Cluster) -> Fleet:
     """Return *fleet* restricted to the nodes that *facts* cover."""
     names = {node.name for node in facts.nodes}
     return replace(
@@ -48,7 +48,7 @@ def restrict_to_polled_nodes(fleet: Fleet, facts: ClusterFacts) -> Fleet:
     )
 
 
-def skip_removed_nodes(fleet: Fleet, departing: Sequence[str], facts: ClusterFacts) -> Fleet:
+def skip_removed_nodes(fleet: Fleet, departing: Sequence[str], facts: Cluster) -> Fleet:
     """Return *fleet* with those of the *departing* nodes skipped that a run has already removed from the cluster.
 
     *facts* are from the latest poll. A node counts as removed if it is unresponsive and not in the nodelist.
@@ -56,7 +56,7 @@ def skip_removed_nodes(fleet: Fleet, departing: Sequence[str], facts: ClusterFac
     return skip_unresponsive_nodes(fleet, [name for name in departing if not is_in_nodelist(facts, name)], facts)
 
 
-def skip_unresponsive_nodes(fleet: Fleet, names: Sequence[str], facts: ClusterFacts) -> Fleet:
+def skip_unresponsive_nodes(fleet: Fleet, names: Sequence[str], facts: Cluster) -> Fleet:
     """Return *fleet* with those of the nodes in *names* skipped that could not be read in the latest poll."""
     return _skipping(fleet, {node.name: node.error for node in facts.nodes if node.name in names and node.error})
 

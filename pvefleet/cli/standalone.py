@@ -8,12 +8,11 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
-from pvefleet.model.membership import is_standalone_host
 
 
 def require_cluster(fleet: Fleet, alternative: str) -> None:
     """Raise Refused if the only node is in no cluster. *alternative* is a command, in which ``{node}`` is that node."""
-    if len(fleet.entries) != 1 or not is_standalone_host(replace(fleet, record=None).facts()):
+    if len(fleet.entries) != 1 or not replace(fleet, record=None).facts().is_standalone:
         return
     node = fleet.entries[0].name
     instead = pvefleet_step(

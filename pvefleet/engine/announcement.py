@@ -20,7 +20,7 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import COMPLETED_PHASES, Act, AwaitGate, Effect, History, Phase, Record, Settle
 from pvefleet.engine.steps import DecisionStep, Step, commands_of
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 
 MAX_SILENCE = 180.0
 """Seconds after which a run that has announced nothing, and has no command running, is considered stopped."""
@@ -77,7 +77,7 @@ class Announcer:
         self._started = {step.id: _expected_by(step) for step in steps_of(lanes) if step.id in started}
         self._ended = set(history.ended)
 
-    def skip_unresponsive(self, facts: ClusterFacts) -> None:
+    def skip_unresponsive(self, facts: Cluster) -> None:
         """Leave out the nodes that did not respond to this poll, so that the run does not wait for them twice."""
         self._unresponsive = frozenset(node.name for node in facts.nodes if not node.responded)
 

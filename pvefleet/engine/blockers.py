@@ -12,8 +12,8 @@ from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import AWAITED, Entry, last_epoch
 from pvefleet.engine.reports.runs import CLOSED, RunReport, RunState
 from pvefleet.engine.state_machine import Stopped
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 
 _CLEARED = "Once the cause is gone"
 
@@ -31,9 +31,7 @@ def awaited_guests(entries: Sequence[Entry]) -> frozenset[int]:
     return frozenset(vmid for text in texts for vmid in decode(tuple[int, ...], json.loads(text)))
 
 
-def with_blocker_advice(
-    report: RunReport, stops: Iterable[Stopped], observe: Callable[[Reads], ClusterFacts]
-) -> RunReport:
+def with_blocker_advice(report: RunReport, stops: Iterable[Stopped], observe: Callable[[Reads], Cluster]) -> RunReport:
     """Return the report of an attempt to finish a run, so that it ends with the command that clears the first blocker.
 
     A closed run needs no abort, because ``run.resume`` plans its change again.

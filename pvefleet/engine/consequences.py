@@ -8,8 +8,8 @@ from typing import Protocol
 
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import Place
 from pvefleet.model.ha.state import HaModel
 
@@ -42,7 +42,7 @@ class Consequences:
     """
 
     resources: tuple[ResourceUpdate, ...] = ()
-    changes_ha: Callable[[ClusterFacts, HaModel], HaModel] | None = None
+    changes_ha: Callable[[Cluster, HaModel], HaModel] | None = None
     migrates: tuple[tuple[int, str], ...] = ()
     exposes: tuple[tuple[int, str], ...] = ()
     deletes_replicas: tuple[str, ...] = ()
@@ -51,13 +51,13 @@ class Consequences:
 class QuorumGain(Protocol):
     """The guests that Proxmox VE starts by itself if a step gives nodes quorum."""
 
-    def reads(self, facts: ClusterFacts) -> Reads:
+    def reads(self, facts: Cluster) -> Reads:
         """Return what must be polled to judge the starts. The result can grow when *facts* hold more."""
 
-    def findings(self, facts: ClusterFacts) -> Iterable[Finding]:
+    def findings(self, facts: Cluster) -> Iterable[Finding]:
         """Return the pre-check results of the starts."""
 
-    def describe(self, facts: ClusterFacts) -> Iterable[str]:
+    def describe(self, facts: Cluster) -> Iterable[str]:
         """Return the lines of a plan that name the starts."""
 
 
@@ -69,7 +69,7 @@ def requested_states(states: Iterable[tuple[str, str]]) -> Consequences:
 def maintenance_mode(node: str, *, enabled: bool) -> Consequences:
     """Return the consequences of a step that enables or disables the maintenance mode of *node*."""
 
-    def change(_facts: ClusterFacts, ha: HaModel) -> HaModel:
+    def change(_facts: Cluster, ha: HaModel) -> HaModel:
         states = dict(ha.node_states) or dict.fromkeys(ha.nodes, "online")
         return replace(ha, node_states={**states, node: "maintenance" if enabled else "online"})
 

@@ -10,7 +10,7 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.object_states import ObjectState, Observation, is_same, observe_objects, sections_to_add, state_of
 from pvefleet.engine.steps import ActionStep, Step, commands_of
 from pvefleet.engine.targets import Access, Target
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 
@@ -25,7 +25,7 @@ class ExpectedObjects:
     states: dict[str, ObjectState] = field(default_factory=dict)
     replaced: Mapping[str, str] = field(default_factory=dict)
 
-    def adopt(self, steps: Iterable[Step], facts: ClusterFacts) -> Observation:
+    def adopt(self, steps: Iterable[Step], facts: Cluster) -> Observation:
         """Expect the objects that the finished *steps* have created, and return them for the journal."""
         created = [
             (step, target)
@@ -37,7 +37,7 @@ class ExpectedObjects:
         self.states.update(seen.objects)
         return seen
 
-    def why_replaced(self, facts: ClusterFacts, step: Step, target: Target, *, must_exist: bool) -> str:
+    def why_replaced(self, facts: Cluster, step: Step, target: Target, *, must_exist: bool) -> str:
         """Return why *target* is not the planned object. Empty if it is, or if that is unknown.
 
         A missing object counts only with *must_exist*. Otherwise, the step's own checks decide about it.
@@ -59,7 +59,7 @@ class ExpectedObjects:
         )
 
 
-def _why_missing(facts: ClusterFacts, step: Step, target: Target) -> str:
+def _why_missing(facts: Cluster, step: Step, target: Target) -> str:
     """Return why *target* was not found. Some polls list only the guests of the nodes that respond."""
     unreachable = [command.node for command in commands_of(step) if facts.responding_node(command.node) is None]
     if unreachable:
@@ -96,7 +96,7 @@ def _guarded(step: Step, expected: ExpectedObjects, reverts: bool) -> Step:
     return replace(step, gate=(planned, *step.gate, readable), gate_reads=gate_reads)
 
 
-def targets_were_read(facts: ClusterFacts, *, step: Step, expected: ExpectedObjects) -> Verdict:
+def targets_were_read(facts: Cluster, *, step: Step, expected: ExpectedObjects) -> Verdict:
     """Check that the identity of each target of *step* is known."""
     for target in checked_targets(step):
         if target.key in expected.states and state_of(facts, step, target) is None:
@@ -104,7 +104,7 @@ def targets_were_read(facts: ClusterFacts, *, step: Step, expected: ExpectedObje
     return MET
 
 
-def targets_are_as_planned(facts: ClusterFacts, *, step: Step, expected: ExpectedObjects, must_exist: bool) -> Verdict:
+def targets_are_as_planned(facts: Cluster, *, step: Step, expected: ExpectedObjects, must_exist: bool) -> Verdict:
     """Check that no target of *step* is known to be another object than the plan saw."""
     reasons = (expected.why_replaced(facts, step, target, must_exist=must_exist) for target in checked_targets(step))
     return failed_permanently(why) if (why := next(filter(None, reasons), "")) else MET

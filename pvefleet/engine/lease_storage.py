@@ -17,7 +17,7 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import GuestMove, PlannedStep, PlanReport
 from pvefleet.engine.steps import Step, commands_of
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.storage import run_storage_finding
 
 _REQUIRED = "so the node cannot store the lease and the journal of this run"
@@ -47,21 +47,21 @@ def uninvolved_nodes(
     return nodes - involved if nodes & involved else frozenset()
 
 
-def blocking_findings(facts: ClusterFacts, required: Iterable[str]) -> tuple[Finding, ...]:
+def blocking_findings(facts: Cluster, required: Iterable[str]) -> tuple[Finding, ...]:
     """Return a finding for each of the *required* nodes that cannot store a run."""
     return _findings(facts, required, _REQUIRED)
 
 
-def left_out_findings(facts: ClusterFacts, optional: Iterable[str]) -> tuple[Finding, ...]:
+def left_out_findings(facts: Cluster, optional: Iterable[str]) -> tuple[Finding, ...]:
     """Return a finding for each of the *optional* nodes that cannot store a run."""
     return _findings(facts, optional, _LEFT_OUT)
 
 
-def _findings(facts: ClusterFacts, nodes: Iterable[str], consequence: str) -> tuple[Finding, ...]:
+def _findings(facts: Cluster, nodes: Iterable[str], consequence: str) -> tuple[Finding, ...]:
     return tuple(filter(None, (run_storage_finding(facts, node, consequence) for node in sorted(nodes))))
 
 
-def require_writable(facts: ClusterFacts, required: Iterable[str]) -> None:
+def require_writable(facts: Cluster, required: Iterable[str]) -> None:
     """Raise NodeUnfit if one of the *required* nodes cannot store a run."""
     if findings := blocking_findings(facts, required):
         raise _unfit(findings[0])

@@ -27,9 +27,10 @@ from pvefleet.engine.steps import Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.timeline import unix_time
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 READS = frozenset({GUESTS, TASK_HISTORY})
 CONSENT_SECONDS = 600
@@ -48,13 +49,13 @@ class ManualChanges:
         last_active: when the run last acted or got consent.
     """
 
-    facts: ClusterFacts
+    facts: Cluster
     recorded: Mapping[str, RecordedObject]
     started: str
     last_active: str
 
     @classmethod
-    def of_run(cls, header: Header, entries: Sequence[Entry], facts: ClusterFacts) -> ManualChanges:
+    def of_run(cls, header: Header, entries: Sequence[Entry], facts: Cluster) -> ManualChanges:
         """Return the evidence in a run's journal and in *facts*, which must hold :data:`READS`."""
         active = [entry.at for entry in entries if entry.phase == Phase.INTENT or entry.step == OBJECTS]
         return cls(facts, recorded_objects(entries), header.started, active[-1] if active else header.started)
@@ -138,7 +139,7 @@ class ManualChanges:
         if node is None:
             return True  # The gates decide whether a step may act on the guest of an unresponsive node.
         history = seen.or_none if (seen := node.get(TASK_HISTORY)) else None
-        has_processes = node[GUESTS].processes.is_read
+        has_processes = node.guest_processes.is_read
         return has_processes and history is not None and history.complete_since <= self._since(target, node)
 
     def _tasks(self, target: Target, kind: str) -> Iterator[Task]:
@@ -147,7 +148,7 @@ class ManualChanges:
             if task.upid.type in (f"qm{kind}", f"vz{kind}") and task.upid.starttime > self._since(target, node):
                 yield task
 
-    def _since(self, target: Target, node: NodeFacts) -> int:
+    def _since(self, target: Target, node: ClusterNode) -> int:
         """Return the time of the consent on the clock of *node*."""
         recorded = self.recorded.get(target.key)
         if recorded and node.name in recorded.clocks:
@@ -158,7 +159,7 @@ class ManualChanges:
 
 
 def why_outdated(
-    targets: Iterable[tuple[Step, Target]], shown: Observation, shown_at: str, facts: ClusterFacts
+    targets: Iterable[tuple[Step, Target]], shown: Observation, shown_at: str, facts: Cluster
 ) -> Iterator[str]:
     """Yield why the consent given just now does not cover the objects that were *shown* at the time *shown_at*.
 
@@ -178,14 +179,14 @@ def why_outdated(
             yield why
 
 
-def seconds_since(timestamp: str, facts: ClusterFacts) -> int:
+def seconds_since(timestamp: str, facts: Cluster) -> int:
     """Return the seconds between *timestamp* and the poll of *facts*."""
     return abs(unix_time(facts.taken_at) - unix_time(timestamp))
 
 
 @cached_per_facts
-def _tasks_by_guest(facts: ClusterFacts) -> Mapping[str, Sequence[tuple[NodeFacts, Task]]]:
-    found: dict[str, list[tuple[NodeFacts, Task]]] = {}
+def _tasks_by_guest(facts: Cluster) -> Mapping[str, Sequence[tuple[ClusterNode, Task]]]:
+    found: dict[str, list[tuple[ClusterNode, Task]]] = {}
     for node in facts.responding_nodes:
         history = node.get(TASK_HISTORY)
         for task in history.value.tasks if history and history.or_none else ():

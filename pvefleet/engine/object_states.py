@@ -15,7 +15,6 @@ from pvefleet.engine.journal import OBJECTS, Entry
 from pvefleet.engine.steps import Step, commands_of
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import BASE, QUORUM
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
@@ -23,9 +22,10 @@ from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.identity import identity_of, is_same_guest
-from pvefleet.model.guests.ownership import guest_list_of, reported_owner
-from pvefleet.model.names import node_names
+from pvefleet.model.guests.ownership import guest_list_of
+from pvefleet.model.node import ClusterNode
 
 _CHANGED_BY_RUNS = ("lock", "parent", "onboot", "unused", "meta")
 """The guest options that a run's own earlier steps and failed attempts change."""
@@ -90,7 +90,7 @@ def targets_of(steps: Iterable[Step]) -> Iterator[tuple[Step, Target]]:
     return ((step, target) for step in steps for target in step.targets)
 
 
-def observe_objects(facts: ClusterFacts, targets: Iterable[tuple[Step, Target]]) -> Observation:
+def observe_objects(facts: Cluster, targets: Iterable[tuple[Step, Target]]) -> Observation:
     """Return the state of each target that *facts* show. The content is kept only where a step discards it.
 
     A missing object is kept only if a step creates it. Otherwise, it comes with the restore of a node's /etc/pve.
@@ -106,7 +106,7 @@ def observe_objects(facts: ClusterFacts, targets: Iterable[tuple[Step, Target]])
     return Observation(objects, clocks_of(facts))
 
 
-def clocks_of(facts: ClusterFacts) -> dict[str, int]:
+def clocks_of(facts: Cluster) -> dict[str, int]:
     """Return the Unix time on each node at the poll."""
     return {node.name: int(node.machine.value.clock) for node in facts.responding_nodes if node.machine.or_none}
 
@@ -150,7 +150,7 @@ def _differs(before: str, now: str) -> bool:
     return before not in (now, _stored(now))
 
 
-def state_of(facts: ClusterFacts, step: Step, target: Target, *, content: bool = False) -> ObjectState | None:
+def state_of(facts: Cluster, step: Step, target: Target, *, content: bool = False) -> ObjectState | None:
     """Return the present state of a target of *step*, or None if it could not be read."""
     nodes = _nodes_for(facts, step)
     if target.job:
@@ -169,21 +169,21 @@ def state_of(facts: ClusterFacts, step: Step, target: Target, *, content: bool =
     return replace(state, content=dict(_guest_content(guest.conf)), running=runs_on_any_node(facts, target.vmid))
 
 
-def runs_on_any_node(facts: ClusterFacts, vmid: int) -> bool:
+def runs_on_any_node(facts: Cluster, vmid: int) -> bool:
     """Return whether any node is known to run the guest."""
-    processes = (node[GUESTS].processes.or_none for node in facts.responding_nodes if node.has(GUESTS))
+    processes = (node.guest_processes.or_none for node in facts.responding_nodes if node.has(GUESTS))
     return any(vmid in found.running for found in processes if found)
 
 
-def lock_of(facts: ClusterFacts, step: Step, vmid: int) -> str:
+def lock_of(facts: Cluster, step: Step, vmid: int) -> str:
     """Return the lock of a guest that *step* acts on; empty if it has none, or if that is unknown."""
     guest = _find_guest(facts, _nodes_for(facts, step), vmid)
     return (guest.conf.get("lock") or "") if guest and guest.conf else ""
 
 
-def owner_of(facts: ClusterFacts, vmid: int) -> NodeFacts | None:
+def owner_of(facts: Cluster, vmid: int) -> ClusterNode | None:
     """Return the guest's node if it has responded."""
-    return facts.responding_node(reported_owner(facts, vmid))
+    return facts.responding_node(facts.reported_owner(vmid))
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,18 +201,18 @@ def _is_placeholder(conf: GuestConf, state: ObjectState) -> bool:
     return conf.get("lock") == "create" or state.identity.keys().isdisjoint({"name", "uuid", "macs"})
 
 
-def _by_quorum(facts: ClusterFacts) -> list[NodeFacts]:
+def _by_quorum(facts: Cluster) -> list[ClusterNode]:
     return sorted(facts.responding_nodes, key=lambda node: not node.is_known_quorate)
 
 
-def _nodes_for(facts: ClusterFacts, step: Step) -> list[NodeFacts]:
+def _nodes_for(facts: Cluster, step: Step) -> list[ClusterNode]:
     """Return the nodes in the order in which their copies of /etc/pve count: first those on which *step* acts."""
     acting = {command.node for command in commands_of(step)}
     return sorted(_by_quorum(facts), key=lambda node: node.name not in acting)
 
 
 @cached_per_facts
-def _guests_by_node(facts: ClusterFacts) -> Mapping[str, Mapping[int, _Guest]]:
+def _guests_by_node(facts: Cluster) -> Mapping[str, Mapping[int, _Guest]]:
     """Return the guests that each node has read. A node whose read has failed is missing."""
     found = {}
     for node in facts.responding_nodes:
@@ -224,7 +224,7 @@ def _guests_by_node(facts: ClusterFacts) -> Mapping[str, Mapping[int, _Guest]]:
     return found
 
 
-def _find_guest(facts: ClusterFacts, nodes: Collection[NodeFacts], vmid: int) -> _Guest | None:
+def _find_guest(facts: Cluster, nodes: Collection[ClusterNode], vmid: int) -> _Guest | None:
     by_node = _guests_by_node(facts)
     for node in nodes:
         if guest := by_node.get(node.name, {}).get(vmid):
@@ -244,15 +244,15 @@ def _guest_content(conf: GuestConf) -> Iterator[tuple[str, str]]:
     yield from ((f"snapshot {snapshot.name}", str(snapshot.snaptime or 0)) for snapshot in conf.snapshots)
 
 
-def _job_state(facts: ClusterFacts, nodes: Iterable[NodeFacts], target: Target) -> ObjectState | None:
+def _job_state(facts: Cluster, nodes: Iterable[ClusterNode], target: Target) -> ObjectState | None:
     """Identify a job by the node that it writes to. The scheduler reverses a job whose guest has moved there."""
     for node in nodes:
-        if file := node[REPLICATION].jobs.or_none:
+        if file := node.replication_jobs.or_none:
             job = next((job for job in file.jobs if job.id == target.job), None)
             if job is None:
                 return ObjectState({})
             place = guest_list_of(facts, node.name).or_else({}).get(job.guest)
-            is_reversed = place is not None and place.owner == node_names(facts).in_inventory(job.target)
+            is_reversed = place is not None and place.owner == facts.names.in_inventory(job.target)
             writes_to = job.source if job.source and is_reversed else job.target
             settings = {"schedule": job.schedule, "rate": job.rate, "comment": job.comment and placeholder(job.comment)}
             return ObjectState({"target": writes_to}, {name: _digest(str(value)) for name, value in settings.items()})

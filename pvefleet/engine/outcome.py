@@ -8,8 +8,8 @@ from typing import Generic, TypeVar
 
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import CLOSED, STUCK, RunState
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 
 P = TypeVar("P")
 
@@ -38,7 +38,7 @@ class Outcome(Generic[P]):
     reasons: Mapping[str, str]
     applied: bool
     incomplete: bool
-    observe: Callable[[Reads], ClusterFacts] | None
+    observe: Callable[[Reads], Cluster] | None
 
     @property
     def done(self) -> bool:

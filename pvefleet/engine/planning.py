@@ -24,12 +24,12 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, SafetyCritical
 from pvefleet.engine.reports.runs import PlannedStep, PlanReport
 from pvefleet.engine.run_context import Clock
 from pvefleet.engine.steps import DecisionStep, Step, actions_in, commands_of, is_hidden_if_done
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, Unread, observations_in
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.facts.section import Reads
 from pvefleet.model.advice.cautions import with_caution
 from pvefleet.model.advice.prerequisites import with_prerequisite
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes import identity
 from pvefleet.model.replicas.unreplicated import begins_with_protection, power_on_findings
 from pvefleet.model.unread_sources import findings_until_unread, plan_timeout_findings
@@ -56,7 +56,7 @@ class Planned:
     """
 
     procedure: Procedure[Any]
-    facts: ClusterFacts
+    facts: Cluster
     premise: Any
     lanes: tuple[Lane, ...]
     report: PlanReport
@@ -70,13 +70,13 @@ def plan_reads(procedure: Procedure[Any]) -> Reads:
     return procedure.reads | PLAN_SECTIONS
 
 
-def accepts_for(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
+def accepts_for(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
     """Return the *accepts* that match a finding of *procedure*, for a command that makes several changes."""
     findings = _findings(procedure, facts)
     return tuple(accept for accept in accepts if any(accept.covers(finding) for finding in findings))
 
 
-def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, ...]:
+def _findings(procedure: Procedure[Any], facts: Cluster) -> tuple[Finding, ...]:
     """Return the procedure's findings. A split brain and blocking timeouts come before them, other timeouts after."""
     split = None if procedure.allowed_in_split_brain else split_brain.find_split_brain(facts)
     for_safety = [path for path in procedure.traits.depends_on if isinstance(path, SafetyCritical)]
@@ -98,15 +98,13 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
     return (*blocking_findings, *own_findings, *(finding for finding in found if finding.code not in _UNREAD))
 
 
-def plan_with_retry(
-    procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept], poller: Poller
-) -> Planned:
+def plan_with_retry(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept], poller: Poller) -> Planned:
     """Plan from *facts*. While the plan is refused only for transient reasons, poll and retry for a few seconds."""
     slow_reads = procedure.further_reads(facts)
     reads = plan_reads(procedure) | slow_reads
     facts = poller.poll(reads) if slow_reads else facts
 
-    def decide(latest: ClusterFacts) -> Planned:
+    def decide(latest: Cluster) -> Planned:
         planned, further = plan(procedure, latest, accepts), Reads()
         while not planned.missing_reads <= further:
             further |= planned.missing_reads
@@ -123,9 +121,9 @@ def plan_with_retry(
 
 
 def decide_with_retry(
-    decide: Callable[[ClusterFacts], _Decision],
-    facts: ClusterFacts,
-    poll: Callable[[], ClusterFacts],
+    decide: Callable[[Cluster], _Decision],
+    facts: Cluster,
+    poll: Callable[[], Cluster],
     time: Clock,
     is_transient: Callable[[_Decision], bool] = lambda _: False,
 ) -> _Decision:
@@ -144,12 +142,12 @@ def decide_with_retry(
         facts = poll()
 
 
-def _has_timeout(facts: ClusterFacts) -> bool:
+def _has_timeout(facts: Cluster) -> bool:
     return any(seen.kind is ProblemKind.TIMED_OUT for node in facts.nodes for seen in observations_in(node))
 
 
 def _assess(
-    procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]
+    procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]
 ) -> tuple[Procedure[Any], tuple[Finding, ...], RiskAssessment]:
     """Return the procedure with its accepted risks, the findings, and their assessment.
 
@@ -170,7 +168,7 @@ def _new_findings(findings: Sequence[Finding], known: Sequence[Finding]) -> tupl
     return tuple(finding for finding in findings if (finding.code, finding.subject) not in keys)
 
 
-def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> Planned:
+def plan(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]) -> Planned:
     """Return the plan of *procedure* for *facts*. Raise UsageError for an invalid ``--accept``."""
     procedure, findings, risks = _assess(procedure, facts, accepts)
     # These findings can still follow from the steps.
@@ -287,7 +285,7 @@ def _require_valid_accepts(risks: RiskAssessment, tolerated: Sequence[str]) -> N
     require_valid_accepts(replace(risks, unmatched=unmatched))
 
 
-def _pending_consequences(lane: Lane, facts: ClusterFacts) -> Sequence[Step]:
+def _pending_consequences(lane: Lane, facts: Cluster) -> Sequence[Step]:
     """Return the lane's steps with consequences, from the first one whose effect does not exist yet."""
     steps = (step for step in actions_in(lane.steps) if step.consequences)
     return list(dropwhile(lambda step: step.is_done(facts), steps))
@@ -304,7 +302,7 @@ def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> 
     return replace(report, advice=advice, next_command=f"on {step.node}: {step.command}" if step.node else step.command)
 
 
-def _with_protection_last(report: PlanReport, facts: ClusterFacts, down: Collection[str]) -> PlanReport:
+def _with_protection_last(report: PlanReport, facts: Cluster, down: Collection[str]) -> PlanReport:
     """End a refused rescue with the command that protects the data on the nodes that are *down*, if one is needed."""
     fixes = (finding.advice for finding in power_on_findings(facts) if finding.subject in down) if down else ()
     steps = next_steps(next(iter(fixes), ()))
@@ -314,7 +312,7 @@ def _with_protection_last(report: PlanReport, facts: ClusterFacts, down: Collect
     return replace(report, advice=(*(remark(step.text) for step in steps[:1]), *report.advice))
 
 
-def planned_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[PlannedStep, ...]:
+def planned_steps(lanes: Sequence[Lane], facts: Cluster) -> tuple[PlannedStep, ...]:
     """Return the steps of *lanes* as a plan shows them, without the hidden steps that have nothing to do."""
     return tuple(
         planned_step(step, number)
@@ -332,7 +330,7 @@ def planned_step(step: Step, lane: int) -> PlannedStep:
     return PlannedStep(step.id, step.title, commands, step.timeout, lane, step.transfers is not None)
 
 
-def _blocked_first_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> list[tuple[Step, Verdict]]:
+def _blocked_first_steps(lanes: Sequence[Lane], facts: Cluster) -> list[tuple[Step, Verdict]]:
     """Return each lane's first pending step, with the verdict, if its gate fails and will not be waited for."""
     blocked = []
     for lane in lanes:

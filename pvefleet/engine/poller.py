@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from math import inf
 
 from pvefleet.engine.run_context import RunContext
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 
 MAX_CACHE_AGE = 1.0
 """Seconds for which a finished poll can be reused if nothing has acted since. A new poll takes about as long."""
@@ -19,23 +19,23 @@ class Poller:
 
     context: RunContext
     _reads: Reads = frozenset()
-    _facts: ClusterFacts | None = None
+    _facts: Cluster | None = None
     _began: float = 0.0
     _ended: float = 0.0
 
-    def poll(self, reads: Reads) -> ClusterFacts:
+    def poll(self, reads: Reads) -> Cluster:
         """Poll the cluster and return the facts."""
         self._facts = None
         began = self.context.time.monotonic()
         facts = self.context.observe(reads)
         return self.store(facts, reads, began, self.context.time.monotonic())
 
-    def store(self, facts: ClusterFacts, reads: Reads, began: float, ended: float) -> ClusterFacts:
+    def store(self, facts: Cluster, reads: Reads, began: float, ended: float) -> Cluster:
         """Cache and return the facts of a poll that lasted from *began* to *ended*."""
         self._facts, self._reads, self._began, self._ended = facts, reads, began, ended
         return facts
 
-    def cached(self, reads: Reads, *, idle_seconds: float = inf) -> ClusterFacts | None:
+    def cached(self, reads: Reads, *, idle_seconds: float = inf) -> Cluster | None:
         """Return the cached facts if they include *reads* and are still fresh, else None.
 
         *idle_seconds* is the number of seconds in which no other run can have acted. The poll must have begun within
@@ -46,7 +46,7 @@ class Poller:
         return None if old or not reads <= self._reads else self._facts
 
     @property
-    def latest(self) -> ClusterFacts | None:
+    def latest(self) -> Cluster | None:
         """The facts of the latest poll, unless a step has acted since."""
         return self._facts
 

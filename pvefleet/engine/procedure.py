@@ -16,8 +16,8 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 
 P = TypeVar("P")
 Secrets = Mapping[str, str | Callable[[bool], bytes]]
@@ -70,7 +70,7 @@ class Traits:
     is_rescue: bool = False
     edits_cluster_files: bool = True
     members_only: bool = False
-    step_guard: Callable[[ActionStep, Callable[[Reads], ClusterFacts], Collection[str]], ActionStep] | None = None
+    step_guard: Callable[[ActionStep, Callable[[Reads], Cluster], Collection[str]], ActionStep] | None = None
     per_guest_codes: frozenset[str] = frozenset()
     status_task: str = "cluster.status"
     next_task: str = ""
@@ -121,22 +121,22 @@ class Procedure(ABC, Generic[P]):
         """The change as a clause that begins with a verb: ``restart corosync on every node``."""
 
     @abstractmethod
-    def premise(self, facts: ClusterFacts) -> P:
+    def premise(self, facts: Cluster) -> P:
         """Return the facts that the plan depends on. Raise :class:`NothingToDo` if the goal already holds."""
 
     @abstractmethod
     def lanes(self, premise: P) -> Iterator[Lane]:
         """Yield the lanes. They must depend only on the options and *premise*, so that any host can rebuild them."""
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
+    def findings(self, facts: Cluster) -> Iterator[Finding]:  # noqa: ARG002
         """Yield the pre-check results. A critical finding refuses the change unless it is acceptable and accepted."""
         return iter(())
 
-    def further_reads(self, facts: ClusterFacts) -> Reads:  # noqa: ARG002
+    def further_reads(self, facts: Cluster) -> Reads:  # noqa: ARG002
         """Return slow sections that the plan needs only because of what *facts* show. The engine then polls again."""
         return frozenset()
 
-    def late_findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
+    def late_findings(self, facts: Cluster) -> Iterator[Finding]:  # noqa: ARG002
         """Yield the findings that can first appear during the run, and that ``run.resume --accept`` may accept."""
         return iter(())
 
@@ -157,14 +157,14 @@ class Procedure(ABC, Generic[P]):
         """
         return Confirmation()
 
-    def impact(self, premise: P, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: P, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Return a few short lines on the affected guests and their downtime or worst-case data loss.
 
         They are printed directly above the prompt. Shorten long lists of guests with ``core.formatting.listed``.
         """
         return ()
 
-    def plan_details(self, premise: P | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: P | None, facts: Cluster) -> Details:  # noqa: ARG002
         """Return the tables and the diff that the plan shows. *premise* is as for :meth:`confirmation`."""
         return Details()
 

@@ -12,7 +12,7 @@ from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.state_machine import COMPLETED_PHASES, History, Phase
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep, actions_in
 from pvefleet.engine.timeline import unix_time
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, first_unmet
 
 _DELAYED_EFFECT_SECONDS = 60
@@ -113,5 +113,5 @@ def _undo_steps(lane: Lane, past: History, intents: Mapping[str, str]) -> Iterat
             yield revert
 
 
-def _has_taken_effect(facts: ClusterFacts, *, step: ActionStep, deadline: int) -> Verdict:
+def _has_taken_effect(facts: Cluster, *, step: ActionStep, deadline: int) -> Verdict:
     return MET if unix_time(facts.taken_at) >= deadline else first_unmet(step.done, facts)

@@ -25,8 +25,8 @@ from pvefleet.engine.steps import (
 )
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import BASE
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Check, Verdict, first_unmet, is_blocked, unmet
 
 
@@ -48,7 +48,7 @@ class Review:
     """
 
     goal: RunState
-    facts: ClusterFacts
+    facts: Cluster
     lanes: tuple[Lane, ...]
     history: History
     expected: ExpectedObjects
@@ -110,7 +110,7 @@ def _interrupted_creations(lanes: Sequence[Lane], entries: Sequence[Entry]) -> l
 
 
 def review_run(
-    header: Header, entries: Sequence[Entry], lanes: Sequence[Lane], facts: ClusterFacts, goal: RunState
+    header: Header, entries: Sequence[Entry], lanes: Sequence[Lane], facts: Cluster, goal: RunState
 ) -> Review:
     """Return the review of the run with the original *lanes*. *facts* must hold :func:`reads_for`."""
     evidence = ManualChanges.of_run(header, entries, facts)
@@ -153,7 +153,7 @@ def _is_overdue(step: Step, seconds: float) -> bool:
     return seconds > step.timeout
 
 
-def effect_remains(facts: ClusterFacts, *, finished: ActionStep) -> Verdict:
+def effect_remains(facts: Cluster, *, finished: ActionStep) -> Verdict:
     """Check the effect of a finished step, for a later step that depends on it."""
     verdict = first_unmet(finished.done, facts)
     return verdict if verdict.met else unmet(f"it depends on the finished step '{finished.title}', but {verdict.why}")

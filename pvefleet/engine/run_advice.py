@@ -28,10 +28,10 @@ from pvefleet.engine.reports.step_failure import StepFailure
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.steps import ActionStep, Step, actions_in
 from pvefleet.engine.unreplicated_data import DataGuard
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Unread
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import first_unmet
 
 _MAX_DIAGNOSED = 5
@@ -47,7 +47,7 @@ def diagnose(lanes: Sequence[Lane], outcome: Outcome[Any]) -> Fix:
     return tuple(step for fix in causes.values() for step in fix)
 
 
-def find_causes(failed: Sequence[Step], observe: Callable[[Reads], ClusterFacts]) -> dict[str, Fix]:
+def find_causes(failed: Sequence[Step], observe: Callable[[Reads], Cluster]) -> dict[str, Fix]:
     """Return the cause and the fix of each of the first *failed* steps that has a known cause, by step ID."""
     diagnoses = [(step.id, step.diagnosis) for step in failed if step.diagnosis][:_MAX_DIAGNOSED]
     if not diagnoses:
@@ -56,7 +56,7 @@ def find_causes(failed: Sequence[Step], observe: Callable[[Reads], ClusterFacts]
     return {step: cause for step, diagnosis in diagnoses if (cause := diagnosis.find(facts))}
 
 
-def find_leftovers(lanes: Sequence[Lane], past: History, observe: Callable[[Reads], ClusterFacts]) -> dict[str, Fix]:
+def find_leftovers(lanes: Sequence[Lane], past: History, observe: Callable[[Reads], Cluster]) -> dict[str, Fix]:
     """Return the repairs that a retry cannot make, by step ID. Poll only if an unfinished step can need any."""
     steps = actions_in(steps_and_undo_steps(lanes))
     unfinished = [step for step in steps if step.leftovers and step.id in past.in_progress]
@@ -67,7 +67,7 @@ def find_leftovers(lanes: Sequence[Lane], past: History, observe: Callable[[Read
     return {step: repairs for step, repairs in found.items() if repairs}
 
 
-def _leftovers_of(step: ActionStep, facts: ClusterFacts) -> Fix:
+def _leftovers_of(step: ActionStep, facts: Cluster) -> Fix:
     try:
         return tuple(step.leftovers(facts)) if step.leftovers else ()
     except Unread as error:

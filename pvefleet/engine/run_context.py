@@ -10,8 +10,8 @@ from typing import Protocol, TypeVar
 from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.core.node import Node, Outcome
 from pvefleet.engine.reports.runs import RunEvent
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 
 T = TypeVar("T")
 
@@ -58,7 +58,7 @@ class RunContext:
 
     cluster: str
     nodes: Mapping[str, Node]
-    observe: Callable[[Reads], ClusterFacts]
+    observe: Callable[[Reads], Cluster]
     on_nodes: OnNodes
     time: Clock
     runs_dir: Path

@@ -27,8 +27,8 @@ from pvefleet.engine.run_advice import (
 )
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep, actions_in, is_hidden_if_done
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 
 _TITLES_SHOWN = 5
 WAITING = "waiting"
@@ -124,7 +124,7 @@ def build_run_report(
     procedure: Procedure[Any],
     *,
     notes: tuple[str, ...] = (),
-    observe: Callable[[Reads], ClusterFacts] | None = None,
+    observe: Callable[[Reads], Cluster] | None = None,
 ) -> RunReport:
     """Return the report of a run with these *lanes* and additional *notes*. With *observe*, the report may poll."""
     last = _last_entries(entries)
@@ -181,7 +181,7 @@ def _outcome(
     premise: Any,
     entries: Sequence[Entry],
     lanes: Sequence[Lane],
-    observe: Callable[[Reads], ClusterFacts] | None,
+    observe: Callable[[Reads], Cluster] | None,
 ) -> Outcome[Any]:
     state, past, last = run_state(entries), step_history(entries), _last_entries(entries)
     incomplete = bool(past.acted) and state is not RunState.DONE

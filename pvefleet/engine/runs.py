@@ -52,10 +52,9 @@ from pvefleet.engine.step_guard import with_step_guard
 from pvefleet.engine.steps import Step
 from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.possible_moves import possible_moves
-from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.membership import in_no_cluster
 from pvefleet.model.nodes.identity import identity_findings
 from pvefleet.model.runs.storage import prefer_writable
@@ -123,7 +122,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         announcer = Announcer(context, run_lease) if taken.has_alerts else None
         scheduler = Scheduler(context, run_lease, holders, poller, header, announcer=announcer)
         scheduler.split_brain.exempt = procedure.allowed_in_split_brain
-        scheduler.data_guard = DataGuard(header.accepted, possible_moves(build_ha_model(current.facts)))
+        scheduler.data_guard = DataGuard(header.accepted, possible_moves(current.facts.ha))
         scheduler.shown_steps.update(step.id for step in planned.report.steps)
         scheduler.expected.states.update(objects.objects)
         _start_journal(scheduler, objects, optional)
@@ -148,7 +147,7 @@ def _planned_objects(planned: Planned, poller: Poller) -> Observation:
 
 
 def _require_unchanged(
-    steps: Sequence[Step], objects: Observation, *, shown: ClusterFacts, now: ClusterFacts, poller: Poller
+    steps: Sequence[Step], objects: Observation, *, shown: Cluster, now: Cluster, poller: Poller
 ) -> None:
     """Raise NotNow if a target of *steps* has changed while the plan from the facts *shown* waited at a prompt."""
     targets = list(targets_of(steps))
@@ -366,13 +365,13 @@ def _rewrite_header(header: Header, context: RunContext, run_lease: Lease, holde
     )
 
 
-def _lease_notes(taken: lease.AcquiredLease, facts: ClusterFacts) -> tuple[str, ...]:
+def _lease_notes(taken: lease.AcquiredLease, facts: Cluster) -> tuple[str, ...]:
     """Return the notes on the lease. A standalone host has no quorum to lose, and needs no cluster lock."""
     is_standalone = all(in_no_cluster(node) for node in facts.responding_nodes)
     return tuple(note for note in taken.notes if not (is_standalone and note == lease.NO_CLUSTER_LOCK))
 
 
-def _writable_members(facts: ClusterFacts) -> tuple[str, ...]:
+def _writable_members(facts: Cluster) -> tuple[str, ...]:
     """Return the members that can write to the shared /etc/pve now. A standalone node's /etc/pve is not shared."""
     members = [
         node.name

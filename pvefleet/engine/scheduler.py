@@ -59,9 +59,9 @@ from pvefleet.engine.state_machine import (
 from pvefleet.engine.step_execution import StepExecution
 from pvefleet.engine.steps import ActionStep, Step, actions_in, commands_of, is_hidden_if_done
 from pvefleet.engine.unreplicated_data import HA_UNREAD, DataGuard
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Unread
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.identity import identity_findings
 from pvefleet.model.verdict import Verdict
 
@@ -311,7 +311,7 @@ class Scheduler:
         now, advanced = time.monotonic(), 0
         for player in players:
             settling = player.settling
-            answer: ClusterFacts | Verdict | None = facts
+            answer: Cluster | Verdict | None = facts
             if settling is not None:
                 answer = settling.evaluate(facts, began=began, now=now)
                 if answer is None:
@@ -443,7 +443,7 @@ class Scheduler:
         )
 
 
-def _take_lease_on_late_node(name: str, run_lease: Lease, facts: ClusterFacts, context: RunContext) -> None:
+def _take_lease_on_late_node(name: str, run_lease: Lease, facts: Cluster, context: RunContext) -> None:
     """Take the run's lease on the node *name*. Raise Refused if the node is unreachable, foreign or leased."""
     node = facts.responding_node(name)
     if node is None:

@@ -11,9 +11,9 @@ from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.engine.state_machine import AwaitGate, Effect, Settle
 from pvefleet.engine.steps import ActionStep, DecisionStep, Step
 from pvefleet.engine.transfer_watch import TransferWatch
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Check, Verdict, first_unmet, unmet
 
 _MAX_INTERVAL = 5.0
@@ -69,7 +69,7 @@ class Settling:
         """Return the sections that a poll needs besides those of the checks."""
         return Reads({TRANSFERS} if self.watch and now - self.start >= _WATCH_AFTER_SECONDS else ())
 
-    def evaluate(self, facts: ClusterFacts, *, began: float, now: float) -> Verdict | None:
+    def evaluate(self, facts: Cluster, *, began: float, now: float) -> Verdict | None:
         """Evaluate a poll that lasted from *began* to *now*. Return the verdict, or None to keep waiting.
 
         A check that fails during the stability period restarts that period.

@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from pvefleet.core.evidence import OperatorStatement, off_statement
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,14 +20,14 @@ class ReinstalledHost:
     name: str
     authorities: tuple[str, ...]
 
-    def with_future_identity(self, facts: ClusterFacts) -> ClusterFacts:
+    def with_future_identity(self, facts: Cluster) -> Cluster:
         """Return *facts* in which the host already has the node's hostname and, after its own CA, the future one.
 
         The identity checks then pass, and the run still belongs to the cluster when it is resumed after the change.
         """
         return replace(facts, nodes=tuple(self._adjusted(node) for node in facts.nodes))
 
-    def _adjusted(self, node: NodeFacts) -> NodeFacts:
+    def _adjusted(self, node: ClusterNode) -> ClusterNode:
         machine, own = node.machine.or_none, node.fingerprint.authorities
         if node.name != self.name or machine is None or node.conf_running_file.kind is not ProblemKind.ABSENT:
             return node

@@ -12,14 +12,13 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum.state import split_brain_findings
 
 
-def find_split_brain(facts: ClusterFacts) -> Finding | None:
+def find_split_brain(facts: Cluster) -> Finding | None:
     """Return the finding for a split brain, or None if *facts* show none."""
-    return next(split_brain_findings(facts, membership(facts)), None)
+    return next(split_brain_findings(facts, facts.membership), None)
 
 
 def refusal(finding: Finding, *, lease_of: str = "") -> Refused:
@@ -47,11 +46,11 @@ class SplitBrainWatch:
     reason: str = ""
     _quorate_nodes: frozenset[str] = frozenset()
 
-    def update(self, facts: ClusterFacts) -> None:
+    def update(self, facts: Cluster) -> None:
         """Evaluate a poll. A split brain has ended only if every node that was quorate has reported its membership."""
         if self.exempt:
             return
-        partitions = membership(facts).partitions
+        partitions = facts.membership.partitions
         if finding := find_split_brain(facts):
             self.reason = f"{finding.message} ({finding.code})"
             self._quorate_nodes = frozenset(name for part in partitions if part.quorate for name in part.viewers)

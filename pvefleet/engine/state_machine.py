@@ -22,11 +22,11 @@ from typing import Any
 
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Step, StepWithGoal, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS
 from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Blocker, Verdict, evaluate, first_unmet, unmet
 
 _RETRY_DELAYS = (0.0, 1.0, 3.0, 9.0, 27.0)
@@ -214,7 +214,7 @@ def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped |
     to_skip = {name for decision in decisions if decision.id in history.skipped for name in decision.skips}
     # Nothing acts between two finished verifications, so one poll serves them all.
     finished_reads = Reads().union(*(step.reads for step in steps if step.id in history.ended))
-    facts: ClusterFacts | None = None
+    facts: Cluster | None = None
     for index, step in enumerate(steps):
         if step.id in to_skip:
             ending = _Ending(Phase.SKIPPED)
@@ -300,7 +300,7 @@ def _resume(settle: Settle, *, is_overdue: bool) -> Generator[Effect, Any, Verdi
 
 def _had_no_effect(step: StepWithGoal) -> Generator[Effect, Any, bool]:
     """Poll whether the step's effect is missing, and neither a task nor a booting node can still bring it."""
-    facts: ClusterFacts = yield Observe(step, step.all_reads | ({TASKS, TRANSFERS} if step.transfers else {TASKS}))
+    facts: Cluster = yield Observe(step, step.all_reads | ({TASKS, TRANSFERS} if step.transfers else {TASKS}))
     tasks = (node[TASKS] for node in facts.nodes)
     is_idle = all(found.is_read and not any(task.running for task in found.value) for found in tasks)
     # A transfer may be the work of HA or of the replication scheduler.
@@ -309,12 +309,12 @@ def _had_no_effect(step: StepWithGoal) -> Generator[Effect, Any, bool]:
     return not step.is_done(facts) and (is_idle or first_unmet(step.gate, facts).met)
 
 
-def _check_need(step: StepWithGoal, interrupted: Verdict | None) -> Generator[Effect, Any, ClusterFacts | _Ending]:
+def _check_need(step: StepWithGoal, interrupted: Verdict | None) -> Generator[Effect, Any, Cluster | _Ending]:
     """Phase 2: return the facts for the gate, or how the step ends if it must not act.
 
     *interrupted* is the verdict of phase 1, if that has run.
     """
-    facts: ClusterFacts = yield Observe(step, step.all_reads, allow_cached=step.allow_cached_facts)
+    facts: Cluster = yield Observe(step, step.all_reads, allow_cached=step.allow_cached_facts)
     if _is_inconclusive(step, facts):
         facts = yield Observe(step, step.all_reads)
     if step.is_done(facts):
@@ -330,7 +330,7 @@ def _check_need(step: StepWithGoal, interrupted: Verdict | None) -> Generator[Ef
     return facts
 
 
-def _is_inconclusive(step: StepWithGoal, facts: ClusterFacts) -> bool:
+def _is_inconclusive(step: StepWithGoal, facts: Cluster) -> bool:
     """Return whether this single poll would refuse the step although one of its sources timed out or failed.
 
     A step that requires a period of stability gets no second poll, and neither does a sign of life.
@@ -344,13 +344,13 @@ def _is_inconclusive(step: StepWithGoal, facts: ClusterFacts) -> bool:
     return not kinds.isdisjoint({ProblemKind.TIMED_OUT, ProblemKind.FAILED})
 
 
-def _already_done(step: StepWithGoal, facts: ClusterFacts) -> _Ending:
+def _already_done(step: StepWithGoal, facts: Cluster) -> _Ending:
     if isinstance(step, VerificationStep) and step.note:
         return _Ending(Phase.ALREADY, step.note(facts))
     return _Ending(Phase.ALREADY)
 
 
-def _data_loss(step: StepWithGoal, facts: ClusterFacts) -> str:
+def _data_loss(step: StepWithGoal, facts: Cluster) -> str:
     """Return why a data check skips the step. While the gate fails too, the cause may be the same and may clear."""
     if not isinstance(step, ActionStep):
         return ""
@@ -358,7 +358,7 @@ def _data_loss(step: StepWithGoal, facts: ClusterFacts) -> str:
     return verdict.why if not verdict.met and (verdict.final or first_unmet(step.gate, facts).met) else ""
 
 
-def _evaluate_gate(step: StepWithGoal, facts: ClusterFacts) -> Generator[Effect, Any, Verdict]:
+def _evaluate_gate(step: StepWithGoal, facts: Cluster) -> Generator[Effect, Any, Verdict]:
     """Phase 3: return the gate's verdict. A failure that may have cleared gets a second poll.
 
     A step that waits for its gate needs no second poll, and a step that requires a period of stability gets none.

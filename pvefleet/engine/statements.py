@@ -20,7 +20,7 @@ from pvefleet.engine.codec import BadJournal, decode, encode
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.state_machine import Phase
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.build_evidence import certain_seconds_without_quorum
 
 MAX_AGE = 86400.0
@@ -54,7 +54,7 @@ class StandingStatement:
         return f"{self.node} is off, as {self.owner} stated {span(self.age)} ago ({self.how})"
 
 
-def statement_entry(facts: ClusterFacts, statements: Mapping[str, str], timestamp: str) -> Entry | None:
+def statement_entry(facts: Cluster, statements: Mapping[str, str], timestamp: str) -> Entry | None:
     """Return the journal entry for those of the *statements* whose nodes *facts* confirm as down, if there are any."""
     clocks, down = _clocks(facts), {proof.node for proof in facts.proofs if proof.suffices}
     if not (clocks and down & statements.keys()):
@@ -78,7 +78,7 @@ def journaled_statements(run: KnownRun) -> Iterator[JournaledStatement]:
                 yield from decode(tuple[JournaledStatement, ...], json.loads(entry.why))
 
 
-def standing_statement(facts: ClusterFacts, runs: Iterable[KnownRun], node: str) -> StandingStatement | None:
+def standing_statement(facts: Cluster, runs: Iterable[KnownRun], node: str) -> StandingStatement | None:
     """Return the newest statement about *node* that still stands. *facts* need the EVIDENCE section."""
     clocks, without_quorum = _clocks(facts), certain_seconds_without_quorum(facts, node)
     if not (clocks and without_quorum):
@@ -93,5 +93,5 @@ def standing_statement(facts: ClusterFacts, runs: Iterable[KnownRun], node: str)
     return min(standing, key=lambda statement: statement.age, default=None)
 
 
-def _clocks(facts: ClusterFacts) -> list[float]:
+def _clocks(facts: Cluster) -> list[float]:
     return [node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none]

@@ -10,14 +10,14 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import TakenRisk
 from pvefleet.engine.steps import ActionStep, Step
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 
 
 def with_step_guard(
     procedure: Procedure[Any],
     lanes: tuple[Lane, ...],
-    observe: Callable[[Reads], ClusterFacts],
+    observe: Callable[[Reads], Cluster],
     accepted: Iterable[TakenRisk],
 ) -> tuple[Lane, ...]:
     """Return *lanes* with the gates of the procedure's ``step_guard``."""

@@ -18,8 +18,8 @@ from pvefleet.engine.consequences import Consequences, QuorumGain
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Readable, Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Check, CheckWrapper, evaluate, first_unmet, is_blocked
 
 
@@ -99,7 +99,7 @@ class VerboseRetry:
     """
 
     reads: Reads
-    select: Callable[[ClusterFacts, Sequence[Command]], tuple[Command, ...]]
+    select: Callable[[Cluster, Sequence[Command]], tuple[Command, ...]]
     succeeded: str
 
 
@@ -111,7 +111,7 @@ class Diagnosis:
     """
 
     reads: Reads
-    find: Callable[[ClusterFacts], Fix]
+    find: Callable[[Cluster], Fix]
     guests: tuple[int, ...] = ()
 
 
@@ -188,7 +188,7 @@ class _StepWithGoal(_GatedStep):
     timeout: float
     transfers: Transfers | None = None
     stable_for: float = 0.0
-    steady: Callable[[ClusterFacts], Hashable] | None = None
+    steady: Callable[[Cluster], Hashable] | None = None
     expects: tuple[Expected, ...] = ()
     allow_cached_facts: bool = False
     hidden_if_done: bool = False
@@ -198,7 +198,7 @@ class _StepWithGoal(_GatedStep):
         """All checks that the step waits for."""
         return self.done
 
-    def is_done(self, facts: ClusterFacts) -> bool:
+    def is_done(self, facts: Cluster) -> bool:
         """Return whether the step has nothing to do."""
         return first_unmet(self.done, facts).met
 
@@ -265,7 +265,7 @@ class ActionStep(_StepWithGoal):
     remedy: Remedy | None = None
     verbose_retry: VerboseRetry | None = None
     repair: Fix = ()
-    leftovers: Callable[[ClusterFacts], Iterable[NextStep]] | None = None
+    leftovers: Callable[[Cluster], Iterable[NextStep]] | None = None
 
     def __post_init__(self) -> None:
         if problem := self._contradiction():
@@ -324,7 +324,7 @@ class VerificationStep(_StepWithGoal):
 
     on_resume: Literal[OnResume.REQUIRE, OnResume.TRUST_JOURNAL] = OnResume.REQUIRE
     closes_run: bool = False
-    note: Callable[[ClusterFacts], str] | None = None
+    note: Callable[[Cluster], str] | None = None
     supersedes_if: Check | None = None
 
     def __post_init__(self) -> None:
@@ -351,7 +351,7 @@ class DecisionStep(_GatedStep):
         if not self.skips:
             raise InvalidStep(f"step {self.id} can skip no step; use a VerificationStep")
 
-    def is_done(self, facts: ClusterFacts) -> bool:
+    def is_done(self, facts: Cluster) -> bool:
         """Return whether the decision would let its lane continue unchanged."""
         return first_unmet(self.gate, facts).met and not evaluate(self.skip_if, facts).met
 
@@ -372,7 +372,7 @@ class ActionOptions(TypedDict, total=False):
     data_checks: tuple[Check, ...]
     revert: Revert | None
     atomic: bool
-    leftovers: Callable[[ClusterFacts], Iterable[NextStep]] | None
+    leftovers: Callable[[Cluster], Iterable[NextStep]] | None
 
 
 def blocked_step(

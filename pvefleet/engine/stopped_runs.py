@@ -29,9 +29,9 @@ from pvefleet.engine.planning import Planned
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.agent import black_box
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.held_run import RESCUED_BY
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import assigned_by_any
 
 _STOPPED = frozenset({RunState.STOPPED, RunState.STUCK, RunState.PAUSED})
@@ -216,7 +216,7 @@ def _has_no_process(run: KnownRun, context: RunContext, *, owner: str, down: Col
     return is_local and journal_copies.was_killed_locally(folder, run.header.id)
 
 
-def _guests_on(nodes: Collection[str], facts: ClusterFacts) -> set[int]:
+def _guests_on(nodes: Collection[str], facts: Cluster) -> set[int]:
     """Return the guests that *nodes* own."""
     quorate = [node for node in facts.responding_nodes if node.is_known_quorate]
     return {vmid for node in nodes for vmid in assigned_by_any(facts, quorate, node)}

@@ -7,8 +7,8 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 
 from pvefleet.core.formatting import duration, listed
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.transfers import TRANSFERS, Transfer, TransferKind
+from pvefleet.model.cluster import Cluster
 
 STALL_SECONDS = 1800.0
 """The usual timeout of a step that follows transfers. It allows for silent phases, such as allocating a disk."""
@@ -27,7 +27,7 @@ class Transfers:
     node: str = ""
     vmids: tuple[int, ...] = ()
 
-    def may_be_running(self, facts: ClusterFacts) -> bool:
+    def may_be_running(self, facts: Cluster) -> bool:
         """Check whether any node runs a transfer of this kind, or could not be asked."""
         read = (node[TRANSFERS].or_none for node in facts.nodes)
         return any(found is None or any(transfer.kind is self.kind for transfer in found) for found in read)
@@ -50,7 +50,7 @@ class TransferWatch:
     _running: list[tuple[str, Transfer]] = field(default_factory=list)
     _is_unread: bool = False
 
-    def update(self, facts: ClusterFacts) -> bool:
+    def update(self, facts: Cluster) -> bool:
         """Record a poll, and return whether it shows progress."""
         awaited = self.awaited
         nodes = [awaited.node] if awaited.node else [node.name for node in facts.responding_nodes]

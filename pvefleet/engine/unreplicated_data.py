@@ -17,13 +17,13 @@ from pvefleet.core.findings.unexplained_data import UNEXPLAINED_DISKS
 from pvefleet.engine.consequences import Consequences, with_owners, with_resources
 from pvefleet.engine.reports.runs import TakenRisk
 from pvefleet.engine.steps import Step, actions_in
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.possible_moves import HaMove, MoveCause, moves_when_armed, possible_moves
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.replicas import unsalvaged
-from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.unconfigured import unconfigured_disk_finding
 
 READS: Reads = unsalvaged.READS
@@ -31,7 +31,7 @@ ACCEPTABLE_CODES: tuple[str, ...] = (UNREPLICATED_DATA, UNEXPLAINED_DISKS)
 HA_UNREAD = "cannot check which guests HA would migrate: the HA configuration could not be read"
 
 
-def needs_volumes(facts: ClusterFacts, steps: Iterable[Step], known: Collection[HaMove] = ()) -> bool:
+def needs_volumes(facts: Cluster, steps: Iterable[Step], known: Collection[HaMove] = ()) -> bool:
     """Return whether *steps* can be judged only after a poll of READS, which *facts* lack."""
     if all(node.sections >= READS for node in facts.responding_nodes):
         return False
@@ -40,9 +40,7 @@ def needs_volumes(facts: ClusterFacts, steps: Iterable[Step], known: Collection[
     return concerns_volumes or bool(_new_moves(facts, consequences, known))
 
 
-def overwrite_findings(
-    facts: ClusterFacts, steps: Iterable[Step], known: Collection[HaMove] = ()
-) -> tuple[Finding, ...]:
+def overwrite_findings(facts: Cluster, steps: Iterable[Step], known: Collection[HaMove] = ()) -> tuple[Finding, ...]:
     """Return a finding for each guest whose data *steps* endanger, apart from the *known* migrations."""
     consequences = _consequences_of(steps)
     found = [*_exposure_findings(facts, consequences), *_deletion_findings(facts, consequences)]
@@ -63,11 +61,11 @@ def _consequences_of(steps: Iterable[Step]) -> list[Consequences]:
     return [part for part, _ in groupby(step.consequences for step in actions_in(steps) if step.consequences)]
 
 
-def _new_moves(facts: ClusterFacts, consequences: Sequence[Consequences], known: Collection[HaMove]) -> list[HaMove]:
+def _new_moves(facts: Cluster, consequences: Sequence[Consequences], known: Collection[HaMove]) -> list[HaMove]:
     """Return the migrations that become possible or due at some point of *consequences*, the due ones first."""
     if not consequences:
         return []
-    ha = build_ha_model(facts)
+    ha = facts.ha
     moves = {HaMove(vmid, node, MoveCause.COMMAND, True) for part in consequences for vmid, node in part.migrates}
     if ha.resources.is_read:
         before = {(move.vmid, move.node, move.is_due) for move in (*possible_moves(ha), *known)}
@@ -76,7 +74,7 @@ def _new_moves(facts: ClusterFacts, consequences: Sequence[Consequences], known:
     return sorted(moves, key=lambda move: (not move.is_due, move.vmid, move.node, move.cause.name))
 
 
-def _models(facts: ClusterFacts, ha: HaModel, consequences: Sequence[Consequences]) -> Iterator[HaModel]:
+def _models(facts: Cluster, ha: HaModel, consequences: Sequence[Consequences]) -> Iterator[HaModel]:
     """Yield the HA model after each change. Consecutive changes of single guests count as one, to save time."""
     pending: list[Consequences] = []
 
@@ -98,12 +96,12 @@ def _models(facts: ClusterFacts, ha: HaModel, consequences: Sequence[Consequence
         yield apply_pending(ha)
 
 
-def _exposure_findings(facts: ClusterFacts, consequences: Sequence[Consequences]) -> Iterator[Finding]:
+def _exposure_findings(facts: Cluster, consequences: Sequence[Consequences]) -> Iterator[Finding]:
     """Yield a finding for each exposed guest that an enabled job or a migration would replicate to that node."""
     exposed = [place for part in consequences for place in part.exposes]
     if not exposed:
         return
-    view, moves = replication_view(facts), moves_when_armed(build_ha_model(facts))
+    view, moves = facts.replication, moves_when_armed(facts.ha)
     for vmid, node in exposed:
         job = unsalvaged.job_to(view, vmid, node)
         move = next((move for move in moves if (move.vmid, move.node) == (vmid, node)), None)
@@ -119,10 +117,10 @@ def _exposure_findings(facts: ClusterFacts, consequences: Sequence[Consequences]
         yield UNREPLICATED_DATA.finding(str(vmid), message, node=node)
 
 
-def _deletion_findings(facts: ClusterFacts, consequences: Sequence[Consequences]) -> Iterator[Finding]:
+def _deletion_findings(facts: Cluster, consequences: Sequence[Consequences]) -> Iterator[Finding]:
     """Yield a finding for each replica that is to be deleted although it is more than a copy."""
     for job_id in (job_id for part in consequences for job_id in part.deletes_replicas):
-        view = replication_view(facts)
+        view = facts.replication
         job = view.jobs_by_id.get(job_id)
         if job and (data := unsalvaged.data_at_stake(facts, job.guest, effective_target(view, job))):
             yield data.finding(f"{data.description}; the removal of replication job {job_id} would delete that data")
@@ -140,15 +138,15 @@ class DataGuard:
     accepted: Sequence[TakenRisk] = ()
     known: frozenset[HaMove] = frozenset()
 
-    def refusals(self, steps: Sequence[Step], observe: Callable[[Reads], ClusterFacts]) -> dict[str, str]:
+    def refusals(self, steps: Sequence[Step], observe: Callable[[Reads], Cluster]) -> dict[str, str]:
         """Return why steps must not act, by step ID."""
         steps = [step for step in actions_in(steps) if step.consequences]
         if not steps:
             return {}
         facts = observe(frozenset({HA}))
-        if needs_volumes(facts, steps, self.known) or not build_ha_model(facts).resources.is_read:
+        if needs_volumes(facts, steps, self.known) or not facts.ha.resources.is_read:
             facts = observe(READS)
-        if not build_ha_model(facts).resources.is_read:
+        if not facts.ha.resources.is_read:
             return dict.fromkeys((step.id for step in steps), HA_UNREAD)
         together = self.findings(facts, steps)
         if not together:
@@ -157,7 +155,7 @@ class DataGuard:
         refused = alone or dict.fromkeys((step.id for step in steps), together[0])
         return {name: f"{finding.message} ({finding.code})" for name, finding in refused.items()}
 
-    def findings(self, facts: ClusterFacts, steps: Iterable[Step]) -> list[Finding]:
+    def findings(self, facts: Cluster, steps: Iterable[Step]) -> list[Finding]:
         """Return the findings of *steps* that the operator has not accepted."""
         accepted = {(risk.code, risk.subject) for risk in self.accepted}
         found = overwrite_findings(facts, steps, self.known)

@@ -15,12 +15,12 @@ from pvefleet.engine.lanes import Lane, actions_of
 from pvefleet.engine.lease_storage import acting_nodes, is_rescue
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import GuestMove, PlannedStep
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.thin_pools import stopped_pools
 from pvefleet.model.nodes.write_failures import database_error_findings
 
 
-def write_faults(facts: ClusterFacts) -> tuple[Finding, ...]:
+def write_faults(facts: Cluster) -> tuple[Finding, ...]:
     """Return a finding for each pmxcfs and each thin pool of the cluster that stops writes."""
     findings: list[Finding] = []
     for node in facts.responding_nodes:
@@ -30,7 +30,7 @@ def write_faults(facts: ClusterFacts) -> tuple[Finding, ...]:
 
 
 def rejected_writes(
-    facts: ClusterFacts,
+    facts: Cluster,
     procedure: Procedure[Any],
     premise: Any,
     lanes: Sequence[Lane],
@@ -51,7 +51,7 @@ def rejected_writes(
     return tuple(finding for node in nodes for finding in database_error_findings(node))
 
 
-def fix_for_rejected_writes(facts: ClusterFacts) -> Fix:
+def fix_for_rejected_writes(facts: Cluster) -> Fix:
     """Return the fix of the first pmxcfs that rejects writes, for a refusal that has no advice of its own."""
     finding = next((finding for node in facts.responding_nodes for finding in database_error_findings(node)), None)
     return next_steps(finding.advice, finding.code) if finding else ()

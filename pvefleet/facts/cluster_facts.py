@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import MISSING, dataclass, field, fields, replace
 from functools import cache
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from pvefleet.core.errors import NodeError
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, majority_fingerprint
@@ -155,11 +155,11 @@ class NodeFacts(Composite):
         """Return the value of *section*, or None if it was not requested or the node did not respond."""
         return self[section] if self.has(section) else None
 
-    def with_value(self, section: ParsedSection[T], value: T) -> NodeFacts:
+    def with_value(self, section: ParsedSection[T], value: T) -> Self:
         """Return a copy in which *section* has *value*."""
         return replace(self, sections=self.sections | {section}, values={**self.values, section.name: value})
 
-    def without(self, *sections: Section) -> NodeFacts:
+    def without(self, *sections: Section) -> Self:
         """Return a copy in which *sections* were not requested."""
         removed = {section.name for section in sections}
         values = {name: value for name, value in self.values.items() if name not in removed}
@@ -254,7 +254,7 @@ class ClusterFacts:
         node = self.node_of(error.seen)
         return describe_unread(error.seen, node.name if node else "")
 
-    def declaring(self, sections: Iterable[Section]) -> ClusterFacts:
+    def declaring(self, sections: Iterable[Section]) -> Self:
         """Return a copy in which ``node[SECTION]`` raises for a missing section that is not in *sections*."""
         names = frozenset(section.name for section in sections)
         return replace(self, nodes=tuple(replace(node, declared=names) for node in self.nodes))
@@ -264,6 +264,10 @@ class ClusterFacts:
         """The cluster's identity according to most nodes. If the nodes disagree, quorate nodes take precedence."""
         quorate_first = sorted(self.responding_nodes, key=lambda node: not node.is_known_quorate)
         return majority_fingerprint([node.fingerprint for node in quorate_first])
+
+
+AnyFacts = TypeVar("AnyFacts", bound=ClusterFacts)
+"""For a function that derives other facts, and keeps their type."""
 
 
 @cache

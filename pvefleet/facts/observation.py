@@ -7,7 +7,7 @@ The engine and the reports turn that error into "unknown". Code that can do with
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, fields, is_dataclass, replace
 from enum import StrEnum
 from typing import Any, Generic, TypeVar
@@ -64,6 +64,11 @@ class Seen(Generic[T]):
         """Return a cluster-wide observation of *source*. *value* is None if no suitable node has supplied it."""
         return cls(source, value) if value is not None else cls(source, problem=Problem(ProblemKind.NOT_READ, ""))
 
+    @classmethod
+    def first_read(cls, source: str, observations: Iterable[Seen[T]]) -> Seen[T]:
+        """Return the first of *observations* that has a value, as the cluster-wide observation of *source*."""
+        return cls.derived(source, next((seen.or_none for seen in observations if seen.is_read), None))
+
     @property
     def value(self) -> T:
         """The value. Raise :class:`Unread` if there is none."""
@@ -79,6 +84,10 @@ class Seen(Generic[T]):
     def or_else(self, fallback: D) -> T | D:
         """Return the value, or *fallback*. This is for views, and for decisions that are safe without the source."""
         return fallback if self.or_none is None else self.or_none
+
+    def map(self, derive: Callable[[T], D]) -> Seen[D]:
+        """Return what *derive* makes of the value. Without a value, the result has the same problem."""
+        return Seen(self.source, None if self.or_none is None else derive(self.or_none), self.problem)
 
     def with_value(self, value: T) -> Seen[T]:
         """Return the observation of the same source with another value."""

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Concatenate, ParamSpec, TypeVar
 
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import AnyFacts, ClusterFacts
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def cached_per_facts(compute: Callable[Concatenate[ClusterFacts, P], T]) -> Callable[Concatenate[ClusterFacts, P], T]:
+def cached_per_facts(compute: Callable[Concatenate[AnyFacts, P], T]) -> Callable[Concatenate[AnyFacts, P], T]:
     """Cache the function's results for the most recent facts. Further arguments must be hashable."""
     last: tuple[ClusterFacts | None, dict[object, T]] = (None, {})
 
-    def cached(facts: ClusterFacts, /, *arguments: P.args, **keywords: P.kwargs) -> T:
+    def cached(facts: AnyFacts, /, *arguments: P.args, **keywords: P.kwargs) -> T:
         nonlocal last
         known, results = last
         # Compare by identity: comparing two sets of facts by value costs more than recomputing the result.

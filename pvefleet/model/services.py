@@ -31,10 +31,7 @@ class ServiceState(StrEnum):
 
 def service_state(node: NodeFacts, unit: str) -> Seen[ServiceState]:
     """Return the state of *unit*, which is one of ``UNITS``, on *node*."""
-    seen = _unit_status(node, unit)
-    if not seen.is_read:
-        return Seen(seen.source, problem=seen.problem)
-    return Seen(seen.source, _state_of(seen.value, node))
+    return _unit_status(node, unit).map(lambda status: _state_of(status, node))
 
 
 def may_be_booting(node: NodeFacts, unit: str, seconds: float = BOOT_SECONDS) -> bool:

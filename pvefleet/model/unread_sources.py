@@ -18,7 +18,7 @@ from pvefleet.core.findings.pmxcfs import PMXCFS_HANGS
 from pvefleet.core.findings.quorum import COROSYNC_UNRESPONSIVE
 from pvefleet.core.findings.restore_points import BACKUPS_UNLISTED
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import AnyFacts, ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind, Seen, Unread, observations_at, observations_in
@@ -108,7 +108,7 @@ def require_read(facts: ClusterFacts, *paths: str) -> None:
 
 
 def findings_until_unread(
-    find: Callable[[ClusterFacts], Iterable[Finding]], facts: ClusterFacts, kind: Kind = SOURCE_UNREAD
+    find: Callable[[AnyFacts], Iterable[Finding]], facts: AnyFacts, kind: Kind = SOURCE_UNREAD
 ) -> list[Finding]:
     """Return the findings of *find*. If *find* needs an unread source, the last finding is of *kind* and says so."""
     found: list[Finding] = []

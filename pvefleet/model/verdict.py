@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from pvefleet.core.advice import Fix
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Unread
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.standing import restrict_to_nodelist
 
 
@@ -24,7 +24,7 @@ class Blocker:
     """
 
     guests: tuple[int, ...] = ()
-    find_fix: Callable[[ClusterFacts], Fix] | None = None
+    find_fix: Callable[[Cluster], Fix] | None = None
     reads: Reads = frozenset()
 
 
@@ -67,14 +67,14 @@ class Verdict:
 MET = Verdict(True)
 """The verdict of a check whose condition is true."""
 
-Check = Callable[[ClusterFacts], Verdict]
+Check = Callable[[Cluster], Verdict]
 """A pure function that evaluates one condition on the facts. It needs no guard for an unread source: see evaluate()."""
 
 
 class CheckWrapper(Protocol):
     """A check that evaluates other *checks*, and may pass although they fail."""
 
-    def __call__(self, facts: ClusterFacts, /, *, checks: tuple[Check, ...]) -> Verdict: ...
+    def __call__(self, facts: Cluster, /, *, checks: tuple[Check, ...]) -> Verdict: ...
 
 
 def unmet(why: str) -> Verdict:
@@ -92,7 +92,7 @@ def blocked(why: str, blocker: Blocker | None = None) -> Verdict:
     return Verdict(False, why, final=True, needs_second_poll=True, blocker=blocker or Blocker())
 
 
-def evaluate(check: Check, facts: ClusterFacts) -> Verdict:
+def evaluate(check: Check, facts: Cluster) -> Verdict:
     """Return the verdict of *check*. A check that needs an unread source is not met."""
     try:
         return check(facts)
@@ -100,7 +100,7 @@ def evaluate(check: Check, facts: ClusterFacts) -> Verdict:
         return unmet(facts.explain(error))
 
 
-def first_unmet(checks: tuple[Check, ...], facts: ClusterFacts) -> Verdict:
+def first_unmet(checks: tuple[Check, ...], facts: Cluster) -> Verdict:
     """Evaluate *checks* in order. Return the first final failure, else the first failure, else :data:`MET`."""
     first = MET
     for check in checks:
@@ -112,11 +112,11 @@ def first_unmet(checks: tuple[Check, ...], facts: ClusterFacts) -> Verdict:
     return first
 
 
-def is_blocked(_facts: ClusterFacts, *, reason: str) -> Verdict:
+def is_blocked(_facts: Cluster, *, reason: str) -> Verdict:
     """Fail permanently, for a guest that the plan had to skip. The run continues, but does not report success."""
     return failed_permanently(reason)
 
 
-def check_cluster_nodes(facts: ClusterFacts, *, check: Check) -> Verdict:
+def check_cluster_nodes(facts: Cluster, *, check: Check) -> Verdict:
     """Run *check* on only the nodes that belong to the cluster."""
     return check(restrict_to_nodelist(facts))

@@ -28,7 +28,6 @@ from pvefleet.features.guests.selector import parse
 from pvefleet.features.recovery.guest_restore import notes
 from pvefleet.features.snapshots.orphans import find_orphans
 from pvefleet.model.advice.deletion import Deletion
-from pvefleet.model.guests.inventory import guests_by_vmid
 from pvefleet.model.verdict import MET, unmet
 from tests.support.advice_rules.advice import Advice
 from tests.support.advice_rules.deletions import PASTABLE_DELETION, is_deleting, violations
@@ -145,7 +144,7 @@ def orphan_commands(facts: ClusterFacts) -> Iterable[str]:
 
 
 def obstacle_commands(facts: ClusterFacts) -> Iterator[str]:
-    for guest in guests_by_vmid(facts).values():
+    for guest in facts.guests_by_vmid.values():
         snapshots = volume_fit.leftover_snapshots(facts, guest, "vzdump", volume_fit.attached_disks(guest))
         # Without storage.cfg, the search for old images raises, which refuses the plan.
         with suppress(Unread):

@@ -34,8 +34,8 @@ def fleet(stage: Stage, tmp_path: Path) -> Fleet:
     [
         (["/usr/bin/fab", "cluster.restart-corosync", "--plan"], "fab cluster.restart-corosync"),
         (["/usr/bin/fab", "--dry-run", "cluster.restart-corosync"], "fab cluster.restart-corosync"),
-        (["a.pyz", "-H", "a b", "x.y", "--plan"], "python3 a.pyz -H 'a b' x.y"),
-        (["/bin/pvefleet", "snapshot.prune", "@all"], "pvefleet snapshot.prune @all --apply"),
+        (["fab", "-H", "a b", "x.y", "--plan"], "fab -H 'a b' x.y"),
+        (["fab", "snapshot.prune", "@all"], "fab snapshot.prune @all --apply"),
     ],
 )
 def test_plan_report_names_the_command_that_applies_the_change(

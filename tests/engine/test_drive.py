@@ -23,14 +23,14 @@ from pvefleet.engine.state_machine import (
     drive_lane,
 )
 from pvefleet.engine.steps import ActionStep, DecisionStep, Revert, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from tests.support.in_memory.world import World
 
-FACTS = ClusterFacts("lab", "2026-11-21T03:21:04Z", ())
+FACTS = Cluster("lab", "2026-11-21T03:21:04Z", ())
 
 
 def check(holds: bool, why: str = "") -> Any:

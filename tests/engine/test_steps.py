@@ -17,10 +17,11 @@ from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
 from tests.gates.scenarios import SCENARIOS
 
-FACTS = ClusterFacts("lab", "2026-11-21T03:21:04Z", ())
+FACTS = Cluster("lab", "2026-11-21T03:21:04Z", ())
 ENGINE = Path(pvefleet.__file__).parent / "engine"
 
 

@@ -14,7 +14,7 @@ from tests.gates.shell_conditions import find_conditions
 
 SECTIONS = read_table(TABLE.read_text())
 ROWS = [row for section in SECTIONS.values() for row in section.rows]
-MOVE = SECTIONS["failover/move_configs.sh"]
+MOVE = SECTIONS["features/failover/move_configs.sh"]
 
 
 @pytest.fixture

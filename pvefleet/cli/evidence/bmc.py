@@ -15,7 +15,7 @@ from pvefleet.core.bmc import Bmc
 from pvefleet.core.errors import InventoryError, LocalFailure, NodeError, UsageError
 from pvefleet.core.inventory import NodeEntry, PasswordSource
 from pvefleet.core.node import Node
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.transport.environment import Environment
 
 _LOG_TIMEOUT = 5.0
@@ -53,7 +53,7 @@ def other_node_names(fleet: Fleet, entry: NodeEntry) -> frozenset[str]:
     return frozenset(other.pve_name for other in entries if other.name != entry.name)
 
 
-def cut_power(fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: ClusterFacts) -> PowerCut:
+def cut_power(fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: Cluster) -> PowerCut:
     """Power a node off, verify that, and log both on its peers. The caller has obtained the operator's consent."""
     log_power_action(fleet, facts, entry.name, f"powering off {entry.pve_name} through its BMC")
     result = power_off(bmc, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
@@ -61,7 +61,7 @@ def cut_power(fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: ClusterFacts) -> 
     return result
 
 
-def log_power_action(fleet: Fleet, facts: ClusterFacts, node: str, text: str) -> None:
+def log_power_action(fleet: Fleet, facts: Cluster, node: str, text: str) -> None:
     """Log *text* on every responding node except *node*, or on this host if there is no such node.
 
     A failure to log is ignored.

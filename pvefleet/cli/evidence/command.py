@@ -17,9 +17,9 @@ from pvefleet.core.formatting import span
 from pvefleet.core.inventory import NodeEntry, node_key
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.statements import without_prefix
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.build_evidence import build_evidence
 from pvefleet.model.evidence.checks import default_minimum, evaluate_evidence, needs_only_statement
 
@@ -66,7 +66,7 @@ def gather_evidence(
     names: Sequence[str],
     *,
     statements_by_node: Mapping[str, OperatorStatement] | None = None,
-    facts: ClusterFacts | None = None,
+    facts: Cluster | None = None,
     monitor: LivenessMonitor | None = None,
 ) -> dict[str, Evidence]:
     """Probe the nodes in *names*, and return the evidence by name, in that order.

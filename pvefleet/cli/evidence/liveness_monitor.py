@@ -23,8 +23,8 @@ from pvefleet.core.errors import InventoryError, LocalFailure, NodeError, UsageE
 from pvefleet.core.evidence import WORKSTATION, ProbeResult, ProbeSign
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import Node
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.build_evidence import probe_targets
 from pvefleet.model.evidence.probe_types import Observations, ProbeRound, Suspect
 
@@ -102,7 +102,7 @@ class LivenessMonitor:
             self._start_probes(map(probe_targets, entries), others[: self._fleet.policy.parallel])
         self._wake(entries)
 
-    def seconds_until_ready(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> float:
+    def seconds_until_ready(self, entries: Sequence[NodeEntry], facts: Cluster) -> float:
         """Return the seconds until every vantage point can have finished one round.
 
         Arguments as for :meth:`observations`.
@@ -112,7 +112,7 @@ class LivenessMonitor:
         self._update_targets(entries, facts)
         return max((watch.seconds_until_result(PROBE_TIMEOUT) for watch in self._probes.values()), default=0.0)
 
-    def observations(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> dict[str, Observations]:
+    def observations(self, entries: Sequence[NodeEntry], facts: Cluster) -> dict[str, Observations]:
         """Return what is known about *entries*, by name. Wait for a new round if there is no current one."""
         self._update_targets(entries, facts)
         now = self._clock()
@@ -166,7 +166,7 @@ class LivenessMonitor:
             }
             return Observations(first, tuple(memory.signs), tuple(dict.fromkeys((*memory.on[:1], *power))))
 
-    def _update_targets(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> None:
+    def _update_targets(self, entries: Sequence[NodeEntry], facts: Cluster) -> None:
         """Probe *entries* at the addresses that the cluster knows, from every responding node."""
         responding = {node.name for node in facts.responding_nodes}
         self._start_probes(

@@ -20,10 +20,8 @@ from pvefleet.core.findings.evidence import (
 )
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.engine.reports.runs import TakenRisk
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.checks import is_other_servers_bmc
-from pvefleet.model.guests.ownership import reported_on
-from pvefleet.model.membership import membership
 from pvefleet.model.quorum import votes
 
 
@@ -118,9 +116,9 @@ class PowerReport:
         return ExitCode.NOT_UNDERSTOOD if unread else ExitCode.OK
 
 
-def quorate_viewers(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
+def quorate_viewers(facts: Cluster, entry: NodeEntry) -> tuple[str, ...]:
     """Return the quorate nodes that count *entry* as a member, which may include *entry* itself."""
-    members = membership(facts)
+    members = facts.membership
     peer = members.by_name(entry.name)
     return tuple(
         viewer
@@ -130,12 +128,12 @@ def quorate_viewers(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
     )
 
 
-def guests_of(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
+def guests_of(facts: Cluster, entry: NodeEntry) -> tuple[str, ...]:
     """Return the guests that the cluster's guest list assigns to *entry*."""
-    return tuple(f"{vmid} ({kind})" for vmid, kind in reported_on(facts, entry.name).items())
+    return tuple(f"{vmid} ({kind})" for vmid, kind in facts.reported_on(entry.name).items())
 
 
-def quorum_loss_reason(facts: ClusterFacts, entry: NodeEntry) -> str:
+def quorum_loss_reason(facts: Cluster, entry: NodeEntry) -> str:
     """Return why the other nodes would lose quorum without *entry*. Empty if they keep it or have none now."""
     if not quorate_viewers(facts, entry):
         return ""

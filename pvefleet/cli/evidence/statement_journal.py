@@ -19,7 +19,7 @@ from pvefleet.engine.journal import Entry
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.statements import StandingStatement
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 
 _WRITE_TIMEOUT = 10.0
 # No lease is needed: the entry belongs to no attempt, and is appended in a single write.
@@ -30,19 +30,19 @@ journal={BASE}/runs/$1/journal
 """
 
 
-def journal_statements(fleet: Fleet, facts: ClusterFacts, run: str, statements: Mapping[str, str]) -> None:
+def journal_statements(fleet: Fleet, facts: Cluster, run: str, statements: Mapping[str, str]) -> None:
     """Add the operator's *statements*, by node, to the journal of *run*, which was planned from *facts*."""
     if entry := rules.statement_entry(facts, statements, fleet.environment.timestamp()):
         _append_on_nodes(fleet, facts, run, entry)
 
 
-def read_standing_statements(fleet: Fleet, facts: ClusterFacts, nodes: Sequence[str]) -> dict[str, StandingStatement]:
+def read_standing_statements(fleet: Fleet, facts: Cluster, nodes: Sequence[str]) -> dict[str, StandingStatement]:
     """Return the statements about *nodes* that still stand. *facts* need the EVIDENCE section."""
     runs = _read_runs(fleet, facts) if nodes else ()
     return {node: statement for node in nodes if (statement := rules.standing_statement(facts, runs, node))}
 
 
-def revoke_statements(fleet: Fleet, facts: ClusterFacts, nodes: Collection[str], *, on_nodes: bool) -> None:
+def revoke_statements(fleet: Fleet, facts: Cluster, nodes: Collection[str], *, on_nodes: bool) -> None:
     """Revoke the statements about *nodes*, which show a sign of life, for when they are silent again.
 
     A command that must change nothing does so only on this workstation. Any other also does so *on_nodes*.
@@ -61,11 +61,11 @@ def _revocation_marker(fleet: Fleet, run: KnownRun) -> Path:
     return fleet.environment.state_directory() / "revoked-statements" / run.header.id
 
 
-def _responding_nodes(fleet: Fleet, facts: ClusterFacts) -> list[Node]:
+def _responding_nodes(fleet: Fleet, facts: Cluster) -> list[Node]:
     return [node for node in fleet.nodes if facts.responding_node(node.name)]
 
 
-def _read_runs(fleet: Fleet, facts: ClusterFacts, *, with_revoked: bool = False) -> list[KnownRun]:
+def _read_runs(fleet: Fleet, facts: Cluster, *, with_revoked: bool = False) -> list[KnownRun]:
     """Read the journals without waiting for the unresponsive nodes."""
     context = RunContext(
         cluster=fleet.cluster,
@@ -81,7 +81,7 @@ def _read_runs(fleet: Fleet, facts: ClusterFacts, *, with_revoked: bool = False)
     return [run for run in runs if with_revoked or not _revocation_marker(fleet, run).exists()]
 
 
-def _append_on_nodes(fleet: Fleet, facts: ClusterFacts, run: str, entry: Entry) -> None:
+def _append_on_nodes(fleet: Fleet, facts: Cluster, run: str, entry: Entry) -> None:
     def append(node: Node) -> CommandResult:
         return run_script(node, _APPEND, run, entry.line, timeout=_WRITE_TIMEOUT)
 

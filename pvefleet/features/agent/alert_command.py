@@ -19,7 +19,6 @@ from pvefleet.engine.journal_copies import KnownRun, read_runs
 from pvefleet.facts.advice_needs import CONFIRM_OWED_GUEST, FIND_OLD_VOLUMES, SALVAGE_DATA
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE, WAIVERS_FILE, Channel
 from pvefleet.facts.backup.backups import CACHED_BACKUP_LIST
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.agent.alerts.decision import Decision, after_delivery, decide
 from pvefleet.features.agent.alerts.outbox import Delivery, Outbox
@@ -33,7 +32,7 @@ from pvefleet.features.status.check_report import CheckReport
 from pvefleet.features.status.metrics import metrics_text
 from pvefleet.features.status.metrics_command import write_metrics
 from pvefleet.features.status.waivers_command import load_waivers
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 
 _ATTEMPTS = 3
 _JITTER = 2.0
@@ -45,7 +44,7 @@ class _Check:
     """One check by the local node. *began* is a monotonic time."""
 
     fleet: Fleet
-    facts: ClusterFacts
+    facts: Cluster
     report: CheckReport
     began: float
 
@@ -149,7 +148,7 @@ def _known_runs(fleet: Fleet, responding: Sequence[str]) -> Sequence[KnownRun]:
 def _schedules(check: _Check, names: Sequence[str], next_check: float) -> Mapping[str, Message]:
     """Return each node's schedule: the seconds until the next check, its turn, and the IDs of the nodes before it."""
     turns = writing_order(names, check.fleet.origin_node)
-    peers = [peer for peer in membership(check.facts).peers if peer.name in turns]
+    peers = [peer for peer in check.facts.membership.peers if peer.name in turns]
     age = check.fleet.environment.monotonic() - check.began
     schedules = {}
     for name, turn in turns.items():

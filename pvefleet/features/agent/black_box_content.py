@@ -8,7 +8,6 @@ from itertools import takewhile
 
 from pvefleet.core.fingerprint import is_in_another_cluster
 from pvefleet.facts.agent.black_box import BLACK_BOX, LastGuest, LastReplica, LastSeen
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
@@ -22,8 +21,8 @@ from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 SECTIONS = (
     *(BLACK_BOX, SETTINGS, REACH, RUNS, NEXT_BOOT, HEALTH),
@@ -33,7 +32,7 @@ SECTIONS = (
 """The recorded sections. Those that activate storages, search system logs or start Proxmox VE's Perl are excluded."""
 
 
-def black_box_nodes(facts: ClusterFacts) -> tuple[str, ...]:
+def black_box_nodes(facts: Cluster) -> tuple[str, ...]:
     """Return the nodes that have the agent and keep a black box of this cluster."""
     return tuple(
         node.name
@@ -48,19 +47,19 @@ def writing_order(nodes: Sequence[str], writer: str) -> dict[str, int]:
     return {name: (index - first) % len(nodes) for index, name in enumerate(nodes)}
 
 
-def absent_nodes_ahead(facts: ClusterFacts) -> list[int]:
+def absent_nodes_ahead(facts: Cluster) -> list[int]:
     """Return the node IDs below that of every node that responded or is a member. They go first when they return."""
-    members = membership(facts)
+    members = facts.membership
     absent = takewhile(lambda peer: not (facts.responding_node(peer.name) or members.seen_by(peer.name)), members.peers)
     return [peer.nodeid for peer in absent]
 
 
-def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
+def node_summaries(facts: Cluster) -> Iterator[LastSeen]:
     """Yield a summary of each node whose guests were all read. For other nodes, the black box keeps the old summary."""
     # A test guest must not be started again after a failure.
-    test_guests = {guest.vmid for guest in guest_inventory(facts).guests if is_test_guest(guest)}
+    test_guests = {guest.vmid for guest in facts.guests if is_test_guest(guest)}
     for node in facts.responding_nodes:
-        local_guests, machine = node[GUESTS].listed.or_none, node.machine.or_none
+        local_guests, machine = node.local_guests.or_none, node.machine.or_none
         replicas = _replicas(node)
         if local_guests is None or machine is None or replicas is None:
             continue
@@ -74,7 +73,7 @@ def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
         )
 
 
-def _replicas(node: NodeFacts) -> dict[int, list[LastReplica]] | None:
+def _replicas(node: ClusterNode) -> dict[int, list[LastReplica]] | None:
     replication = node.get(REPLICATION)
     if replication is None or not replication.jobs.is_read or replication.states.kind is ProblemKind.TIMED_OUT:
         return None

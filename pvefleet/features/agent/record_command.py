@@ -17,7 +17,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts import peers
 from pvefleet.facts.agent.black_box import FOLDER, PEERS
 from pvefleet.facts.cluster import RawFacts
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replay import recording
 from pvefleet.features.agent import black_box_content, black_box_on_node
@@ -25,6 +24,7 @@ from pvefleet.features.agent.report import AgentReport, AgentRow, AgentState
 from pvefleet.features.changes.sources.section import PROGRAM_MODULE
 from pvefleet.features.status import problems
 from pvefleet.features.status.sections import STATUS_SECTIONS
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.overload import is_unread_due_to_load
 
 _SECONDS = 30.0
@@ -94,7 +94,7 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
     return AgentReport(fleet.cluster, "write the black boxes", rows)
 
 
-def _poll(fleet: Fleet) -> tuple[RawFacts, ClusterFacts, Fleet]:
+def _poll(fleet: Fleet) -> tuple[RawFacts, Cluster, Fleet]:
     """Poll all nodes at once. If even a small local file times out without a visible load, poll a few at a time.
 
     Virtual nodes on one host slow each other down, and their own load figures need not show that. The returned fleet
@@ -109,14 +109,14 @@ def _poll(fleet: Fleet) -> tuple[RawFacts, ClusterFacts, Fleet]:
     return raw, facts, fleet
 
 
-def _is_healthy(fleet: Fleet, recorded: ClusterFacts) -> bool:
+def _is_healthy(fleet: Fleet, recorded: Cluster) -> bool:
     """Check the cluster as the status does. The *recorded* facts lack some of its sections, such as the services."""
     if any(not node.responded or node.pmxcfs.problem for node in recorded.nodes):
         return False  # Another poll would wait for the same timeouts and delay the recording.
     return problems.is_healthy(fleet.facts(*STATUS_SECTIONS), rpo_seconds=fleet.policy.rpo_seconds)
 
 
-def _nodes_with_unknown_agent(facts: ClusterFacts) -> dict[str, str]:
+def _nodes_with_unknown_agent(facts: Cluster) -> dict[str, str]:
     """Return the nodes for which it is unknown whether they have the agent, each with the reason."""
     reasons = {}
     for node in facts.nodes:
@@ -141,7 +141,7 @@ def failure_reason(result: CommandResult) -> str:
     return result.error_text.strip().rpartition("\n")[2] or f"exit status {result.exit}"
 
 
-def _contacts(fleet: Fleet, facts: ClusterFacts) -> dict[str, str]:
+def _contacts(fleet: Fleet, facts: Cluster) -> dict[str, str]:
     """Return the name and content of the file with the members' addresses and host keys. Prefer a quorate source."""
     members = {node.name: node.members.value.cluster for node in facts.responding_nodes if node.members.or_none}
     quorate_by_node = {

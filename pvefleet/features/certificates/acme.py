@@ -20,7 +20,6 @@ from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Secrets, Traits
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
 from pvefleet.features.certificates import acme_checks as acme
@@ -28,6 +27,7 @@ from pvefleet.features.certificates import checks, custom_certificate
 from pvefleet.features.certificates.sources.acme import ACME, AcmeFacts
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs import detached_tasks as tasks
 
 _READS = frozenset({ACME})
@@ -70,7 +70,7 @@ class AcmeNode:
     node: str
 
 
-def _choose_node(facts: ClusterFacts) -> AcmeNode:
+def _choose_node(facts: Cluster) -> AcmeNode:
     """Return the first node that can write /etc/pve and whose ACME files were read."""
     for node in facts.responding_nodes:
         if (
@@ -107,7 +107,7 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
     def secrets(self) -> Secrets:
         return {_EAB: self.eab} if self.eab else {}
 
-    def premise(self, facts: ClusterFacts) -> AcmeNode:
+    def premise(self, facts: Cluster) -> AcmeNode:
         """Choose the node that registers the account. Refuse if the account name is taken."""
         chosen = _choose_node(facts)
         config = acme.acme_config(facts, chosen.node)
@@ -164,7 +164,7 @@ class AddAcmePlugin(Procedure[AcmeNode]):
     def secrets(self) -> Secrets:
         return {_DATA: self.data}
 
-    def premise(self, facts: ClusterFacts) -> AcmeNode:
+    def premise(self, facts: Cluster) -> AcmeNode:
         """Choose the node that adds the plugin. Refuse if the plugin name is taken."""
         chosen = _choose_node(facts)
         if acme.has_plugin(facts, node=chosen.node, plugin=self.plugin).met:
@@ -238,14 +238,14 @@ class OrderCertificate(Procedure[OrderPremise]):
     def summary(self) -> str:
         return f"order an ACME certificate for {self.node}"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Warn about a production order for domains that have never been validated."""
         config = acme.acme_config(facts, self.node)
         if config is not None:
             account, domains = self.account or config.account, self.domains or config.domains
             yield from acme.untested_order_findings(facts, node=self.node, account=account, domains=domains)
 
-    def premise(self, facts: ClusterFacts) -> OrderPremise:
+    def premise(self, facts: Cluster) -> OrderPremise:
         """Return the current settings and certificate. Refuse if no domain is given or configured."""
         config = acme.acme_config(facts, self.node)
         if config is None:

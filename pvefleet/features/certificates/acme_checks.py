@@ -7,19 +7,20 @@ from collections.abc import Iterator, Mapping
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.acme import ACME_ACCOUNT_OR_PLUGIN_MISSING, ACME_ORDER_FAILED, ACME_ORDER_UNTESTED
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.certificates.checks import certificates_report
 from pvefleet.features.certificates.report import AccountRow, AcmeReport, OrderRow
 from pvefleet.features.certificates.sources.acme import ACME, PRODUCTION, STAGING, STANDALONE, AcmeFacts
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.features.reporting.fields import common_fields
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.standing import without_unjoined_nodes
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _LETS_ENCRYPT_ISSUER = "Let's Encrypt"
 
 
-def acme_report(facts: ClusterFacts) -> AcmeReport:
+def acme_report(facts: Cluster) -> AcmeReport:
     """Return the ACME accounts and plugins, each node's ACME configuration, and the problems that block an order."""
     base = certificates_report(facts)
     configs = [(node, node[ACME].value) for node in facts.responding_nodes if node[ACME].or_none]
@@ -49,7 +50,7 @@ def acme_report(facts: ClusterFacts) -> AcmeReport:
     )
 
 
-def _findings(node: NodeFacts, config: AcmeFacts) -> Iterator[Finding]:
+def _findings(node: ClusterNode, config: AcmeFacts) -> Iterator[Finding]:
     if not config.domains:
         return
     missing_part = missing_account_or_plugin(config, config.account, config.domains)
@@ -71,7 +72,7 @@ def missing_account_or_plugin(config: AcmeFacts, account: str, domains: Mapping[
 
 
 def untested_order_findings(
-    facts: ClusterFacts, *, node: str, account: str, domains: Mapping[str, str]
+    facts: Cluster, *, node: str, account: str, domains: Mapping[str, str]
 ) -> Iterator[Finding]:
     """Warn about a production order for domains that *node* has never validated.
 
@@ -96,13 +97,13 @@ def untested_order_findings(
         yield ACME_ORDER_UNTESTED.finding(node, message, account=staging_account, domains=options)
 
 
-def acme_config(facts: ClusterFacts, node: str) -> AcmeFacts | None:
+def acme_config(facts: Cluster, node: str) -> AcmeFacts | None:
     """Return the ACME configuration of *node*, or None if it was not read."""
     observation = next((node_facts.get(ACME) for node_facts in facts.nodes if node_facts.name == node), None)
     return observation.or_none if observation else None
 
 
-def has_account(facts: ClusterFacts, *, node: str, account: str, directory: str) -> Verdict:
+def has_account(facts: Cluster, *, node: str, account: str, directory: str) -> Verdict:
     """Check that *account* exists for *directory*, according to the files on *node*."""
     config = acme_config(facts, node)
     if config is None:
@@ -110,7 +111,7 @@ def has_account(facts: ClusterFacts, *, node: str, account: str, directory: str)
     return MET if config.accounts.get(account) == directory else unmet(f"ACME account {account} does not exist yet")
 
 
-def has_plugin(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
+def has_plugin(facts: Cluster, *, node: str, plugin: str) -> Verdict:
     """Check that *plugin* exists, according to the files on *node*."""
     config = acme_config(facts, node)
     if config is None:
@@ -122,7 +123,7 @@ def has_plugin(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
     )
 
 
-def plugin_is_absent(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
+def plugin_is_absent(facts: Cluster, *, node: str, plugin: str) -> Verdict:
     """Check that *plugin* does not exist, according to the files on *node*."""
     config = acme_config(facts, node)
     if config is None:
@@ -130,7 +131,7 @@ def plugin_is_absent(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
     return unmet(f"ACME plugin {plugin} still exists") if any(entry.name == plugin for entry in config.plugins) else MET
 
 
-def has_acme_settings(facts: ClusterFacts, *, node: str, settings: Mapping[str, str]) -> Verdict:
+def has_acme_settings(facts: Cluster, *, node: str, settings: Mapping[str, str]) -> Verdict:
     """Check that the ACME settings of *node* are exactly *settings*."""
     config = acme_config(facts, node)
     if config is None:
@@ -140,7 +141,7 @@ def has_acme_settings(facts: ClusterFacts, *, node: str, settings: Mapping[str, 
     return MET
 
 
-def can_order(facts: ClusterFacts, *, node: str, account: str, domains: Mapping[str, str]) -> Verdict:
+def can_order(facts: Cluster, *, node: str, account: str, domains: Mapping[str, str]) -> Verdict:
     """Check that the account and the plugins that the order needs exist."""
     config = acme_config(facts, node)
     if config is None:

@@ -25,7 +25,6 @@ from pvefleet.core.findings.config import CONF_FAILS_RESTART
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.features.certificates.key_checks import RESTORE_CA, describe_key_fault, key_findings, key_fix
@@ -40,7 +39,8 @@ from pvefleet.features.certificates.sources.certificates import (
 from pvefleet.features.certificates.sources.key_pairs import CA_KEY, KeyRole
 from pvefleet.features.reporting.cluster_findings import cluster_findings
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes import health as node_health
 from pvefleet.model.nodes.overload import is_unread_due_to_load
 from pvefleet.model.verdict import MET, Verdict, unmet
@@ -65,12 +65,12 @@ _AREAS = ("NOD", "PMX", "CLK", "OUT", CONF_FAILS_RESTART)
 """Code prefixes of the status findings that explain why a certificate was not read, or affect when it expires."""
 
 
-def certificates_report(facts: ClusterFacts) -> CertificatesReport:
+def certificates_report(facts: Cluster) -> CertificatesReport:
     """Return the report of all certificates that were read, with their findings."""
     rows = [
         _row(node, found, file) for node, found in _nodes(facts) for file in found.files.or_else(()) if file.expires_at
     ]
-    status = [finding for finding in cluster_findings(facts, membership(facts)) if finding.code.startswith(_AREAS)]
+    status = [finding for finding in cluster_findings(facts, facts.membership) if finding.code.startswith(_AREAS)]
     findings = [*status, *certificate_findings(facts)]
     return CertificatesReport(
         **common_fields(facts, findings),
@@ -80,7 +80,7 @@ def certificates_report(facts: ClusterFacts) -> CertificatesReport:
     )
 
 
-def certificate_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def certificate_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the problems with the certificates in *facts*."""
     yield from _ca_findings(facts)
     yield from key_findings(facts)
@@ -96,7 +96,7 @@ def certificate_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield from node_health.unread_source_findings(node, (certificates.files,))
 
 
-def _nodes(facts: ClusterFacts) -> Iterator[tuple[NodeFacts, CertificateFacts]]:
+def _nodes(facts: Cluster) -> Iterator[tuple[ClusterNode, CertificateFacts]]:
     return ((node, node[CERTIFICATES]) for node in facts.responding_nodes if node.has(CERTIFICATES))
 
 
@@ -108,12 +108,12 @@ def _ca_fault(certificates: CertificateFacts) -> str:
     return describe_key_fault(pair) if pair else ""
 
 
-def _fingerprint(node: NodeFacts) -> str:
+def _fingerprint(node: ClusterNode) -> str:
     served = node[CERTIFICATES].served.or_none
     return served.fingerprint if served else ""
 
 
-def _row(node: NodeFacts, certificates: CertificateFacts, certificate: Certificate) -> CertificateRow:
+def _row(node: ClusterNode, certificates: CertificateFacts, certificate: Certificate) -> CertificateRow:
     served, ends = certificates.served.or_none, certificate.expires_at or 0.0
     authority = certificate.path == CA_CERTIFICATE
     return CertificateRow(
@@ -129,12 +129,12 @@ def _row(node: NodeFacts, certificates: CertificateFacts, certificate: Certifica
     )
 
 
-def _days_left(node: NodeFacts, ends: float) -> float:
+def _days_left(node: ClusterNode, ends: float) -> float:
     """Return the days until *ends* by the node's own clock, which decides what the node considers valid."""
     return (ends - (node.machine.value.clock if node.machine.or_none else 0.0)) / _DAY
 
 
-def _ca_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _ca_findings(facts: Cluster) -> Iterator[Finding]:
     """Report the expiry of the CA once for the cluster.
 
     Shortly before it, :func:`_expiry_findings` reports it per node too.
@@ -174,7 +174,7 @@ _RENEWALS = {
 """The fix for an expiring certificate, by path. The node certificate uses the default fix of its finding."""
 
 
-def _expiry_findings(node: NodeFacts, certificate: Certificate, ca_fix: Fix) -> Iterator[Finding]:
+def _expiry_findings(node: ClusterNode, certificate: Certificate, ca_fix: Fix) -> Iterator[Finding]:
     if certificate.expires_at is None:
         message = f"certificate {certificate.path} is missing on {node.name}"
         yield CERTIFICATE_MISSING.finding(node.name, message, fix=ca_fix)
@@ -187,7 +187,7 @@ def _expiry_findings(node: NodeFacts, certificate: Certificate, ca_fix: Fix) -> 
             yield code.finding(node.name, message, [certificate.subject], fix=fix)
 
 
-def _proxy_findings(node: NodeFacts, certificates: CertificateFacts, ca_fix: Fix) -> Iterator[Finding]:
+def _proxy_findings(node: ClusterNode, certificates: CertificateFacts, ca_fix: Fix) -> Iterator[Finding]:
     expected, served = certificates.expected, certificates.served.or_none
     if is_unread_due_to_load(node, certificates.served) or certificates.served.kind is ProblemKind.NOT_READ:
         yield from node_health.unread_source_findings(node, (certificates.served,))
@@ -215,7 +215,7 @@ def _expiry_text(days: float) -> str:
     return f"expires in {count(floor(days), 'day')}" if days >= 0 else f"expired {count(floor(-days), 'day')} ago"
 
 
-def certificate_fingerprint(facts: ClusterFacts, node: str, path: str) -> str | None:
+def certificate_fingerprint(facts: Cluster, node: str, path: str) -> str | None:
     """Return the fingerprint of the certificate at *path* on *node*: "" if it is missing, None if it was not read."""
     certificates = _certificates_of(facts, node)
     if certificates is None or not certificates.files.is_read:
@@ -224,7 +224,7 @@ def certificate_fingerprint(facts: ClusterFacts, node: str, path: str) -> str | 
     return certificate.fingerprint if certificate else ""
 
 
-def require_fingerprint(facts: ClusterFacts, node: str, path: str) -> str:
+def require_fingerprint(facts: Cluster, node: str, path: str) -> str:
     """Return the fingerprint of a certificate, or "" if it is missing. Refuse with the cause if it was not read."""
     if (fingerprint := certificate_fingerprint(facts, node, path)) is not None:
         return fingerprint
@@ -233,7 +233,7 @@ def require_fingerprint(facts: ClusterFacts, node: str, path: str) -> str:
     raise Refused(f"the certificates of {node} could not be read: {cause}")
 
 
-def ca_can_sign(facts: ClusterFacts, *, node: str) -> Verdict:
+def ca_can_sign(facts: Cluster, *, node: str) -> Verdict:
     """Check that the cluster CA has its key and is valid for long enough to sign certificates."""
     certificates = _certificates_of(facts, node)
     if certificates and (fault := _ca_fault(certificates)):
@@ -255,7 +255,7 @@ def ca_can_sign(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET
 
 
-def certificate_was_replaced(facts: ClusterFacts, *, node: str, path: str, since: str) -> Verdict:
+def certificate_was_replaced(facts: Cluster, *, node: str, path: str, since: str) -> Verdict:
     """Check that the certificate at *path* on *node* exists and no longer has the fingerprint *since*."""
     current = certificate_fingerprint(facts, node, path)
     if not current:
@@ -263,7 +263,7 @@ def certificate_was_replaced(facts: ClusterFacts, *, node: str, path: str, since
     return unmet(f"{path} on {node} is still the old certificate") if current == since else MET
 
 
-def has_custom_certificate(facts: ClusterFacts, *, node: str, wanted: str) -> Verdict:
+def has_custom_certificate(facts: Cluster, *, node: str, wanted: str) -> Verdict:
     """Check that the custom certificate of *node* has the fingerprint *wanted*, or is absent if *wanted* is empty."""
     current = certificate_fingerprint(facts, node, CUSTOM_CERTIFICATE)
     if current is None:
@@ -274,13 +274,13 @@ def has_custom_certificate(facts: ClusterFacts, *, node: str, wanted: str) -> Ve
     return unmet(f"{CUSTOM_CERTIFICATE} on {node} {problem}")
 
 
-def is_signed_by_cluster_ca(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_signed_by_cluster_ca(facts: Cluster, *, node: str) -> Verdict:
     """Check that the node certificate of *node* is signed by the current cluster CA."""
     is_signed = facts.node(node)[CERTIFICATES].signed.value
     return MET if is_signed else unmet(f"{NODE_CERTIFICATE} on {node} is not signed by the cluster CA")
 
 
-def proxy_serves_certificate(facts: ClusterFacts, *, node: str) -> Verdict:
+def proxy_serves_certificate(facts: Cluster, *, node: str) -> Verdict:
     """Check that pveproxy on *node* serves the expected certificate."""
     certificates = _certificates_of(facts, node)
     expected, served = (certificates.expected, certificates.served.or_none) if certificates else (None, None)
@@ -291,5 +291,5 @@ def proxy_serves_certificate(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET
 
 
-def _certificates_of(facts: ClusterFacts, node: str) -> CertificateFacts | None:
+def _certificates_of(facts: Cluster, node: str) -> CertificateFacts | None:
     return next((node_facts.get(CERTIFICATES) for node_facts in facts.nodes if node_facts.name == node), None)

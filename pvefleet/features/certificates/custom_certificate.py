@@ -16,11 +16,11 @@ from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Secrets, Traits
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.features.certificates import checks
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 
 _READS = frozenset({CERTIFICATES})
 _SECONDS = 60.0
@@ -65,7 +65,7 @@ class CustomCertificatePremise:
     before: str
 
 
-def current_fingerprint(facts: ClusterFacts, node: str) -> str:
+def current_fingerprint(facts: Cluster, node: str) -> str:
     """Return the fingerprint of the custom certificate of *node*, or "" if it has none. Refuse if it was not read."""
     return checks.require_fingerprint(facts, node, CUSTOM_CERTIFICATE)
 
@@ -128,7 +128,7 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
     def secrets(self) -> Secrets:
         return {_KEY: self.key}
 
-    def premise(self, facts: ClusterFacts) -> CustomCertificatePremise:
+    def premise(self, facts: Cluster) -> CustomCertificatePremise:
         return CustomCertificatePremise(current_fingerprint(facts, self.node))
 
     def lanes(self, premise: CustomCertificatePremise) -> Iterator[Lane]:
@@ -159,7 +159,7 @@ class DeleteCertificate(Procedure[CustomCertificatePremise]):
     def summary(self) -> str:
         return f"remove the custom certificate from {self.node}"
 
-    def premise(self, facts: ClusterFacts) -> CustomCertificatePremise:
+    def premise(self, facts: Cluster) -> CustomCertificatePremise:
         before = current_fingerprint(facts, self.node)
         if not before:
             raise NothingToDo(f"{self.node} has no custom certificate")

@@ -8,9 +8,9 @@ from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.certificates import PRIVATE_KEY_UNUSABLE
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.certificates.sources.key_pairs import KeyPair, KeyRole, KeyState
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.health import unread_source_findings
 
 RESTORE_CA = (
@@ -74,7 +74,7 @@ _REPLACE_NODE_KEY = (
 _CLUSTER_WIDE = (KeyRole.CA, KeyRole.TICKETS)
 
 
-def key_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def key_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each unusable private key. A key that all nodes of a cluster share is reported once."""
     reported: set[tuple[KeyPair, str]] = set()
     for node in facts.responding_nodes:

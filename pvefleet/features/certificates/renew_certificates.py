@@ -20,13 +20,13 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Remedy
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.section import Section
 from pvefleet.features.certificates import checks
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.features.certificates.sources.key_pairs import CA_KEY
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 
 _ISSUE_SECONDS = 90.0
 """``pvecm updatecerts`` waits up to 80 s for /etc/pve to become quorate."""
@@ -73,7 +73,7 @@ class RenewCertificates(Procedure[RenewalPremise]):
         if outcome.applied:
             yield remark("Update the fingerprint on backup servers and API clients that pin the old certificate")
 
-    def premise(self, facts: ClusterFacts) -> RenewalPremise:
+    def premise(self, facts: Cluster) -> RenewalPremise:
         """Return the current fingerprints. Refuse a node that has not joined the cluster yet."""
         members = tuple(node.name for node in facts.nodes)
         order = self.nodes or members

@@ -12,9 +12,9 @@ from difflib import SequenceMatcher
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, Value, is_same
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.changes.sources.scan_on_node import part_of
 from pvefleet.features.changes.sources.section import CHANGES
+from pvefleet.model.cluster import Cluster
 
 _IDENTITY = re.compile(
     r"/etc/(?:hostname|mailname|machine-id|hostid|g?shadow|aliases\.db|ssh/ssh_host_.*|iscsi/initiatorname\.iscsi"
@@ -52,7 +52,7 @@ class Difference:
     siblings: tuple[str, ...]
 
 
-def node_states(facts: ClusterFacts) -> dict[str, NodeChanges]:
+def node_states(facts: Cluster) -> dict[str, NodeChanges]:
     """Return the section of each node that supplied it."""
     return {node.name: seen.value for node in facts.nodes if (seen := node.get(CHANGES)) and seen.or_none}
 

@@ -13,7 +13,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.engine.commands import Command
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
@@ -22,9 +21,8 @@ from pvefleet.features.ha.resource_steps import DISABLED, STOPPED
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.maintenance.guest_verdicts import OFF
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _COMMAND_TIMEOUT = 30.0
@@ -41,7 +39,7 @@ def starts_with_node(guest: Guest) -> bool:
     return guest.conf is not None and guest.conf.get("onboot") == "1" and not guest.is_template
 
 
-def guests_to_keep_off(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+def guests_to_keep_off(facts: Cluster) -> tuple[ClusterGuest, ...]:
     """Return the stopped HA guests whose ``onboot`` option can be cleared."""
     return tuple(
         ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
@@ -50,7 +48,7 @@ def guests_to_keep_off(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
     )
 
 
-def plan_rows(facts: ClusterFacts) -> Iterator[GuestMove]:
+def plan_rows(facts: Cluster) -> Iterator[GuestMove]:
     """Yield a plan row for each stopped HA guest that would start with its node."""
     for guest in _would_start(facts):
         if obstacle := _obstacle(facts, guest):
@@ -66,15 +64,15 @@ def plan_rows(facts: ClusterFacts) -> Iterator[GuestMove]:
         yield GuestMove(guest.vmid, guest.name or "", guest.node, "", None, None, False, why, (), how=how)
 
 
-def _would_start(facts: ClusterFacts) -> Iterator[Guest]:
-    resources = build_ha_model(facts).resources.or_else({})
-    for guest in guest_inventory(facts).guests:
+def _would_start(facts: Cluster) -> Iterator[Guest]:
+    resources = facts.ha.resources.or_else({})
+    for guest in facts.guests:
         resource = resources.get(sid_of(guest))
         if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or starts_with_node(guest)):
             yield guest
 
 
-def _obstacle(facts: ClusterFacts, guest: Guest) -> str:
+def _obstacle(facts: Cluster, guest: Guest) -> str:
     """Return why ``onboot`` cannot be cleared. None of these reasons may block an emergency shutdown."""
     if guest.conf is None:
         return "the guest's configuration could not be read"
@@ -132,8 +130,8 @@ def _step(
     )
 
 
-def _has_onboot(facts: ClusterFacts, *, vmids: Sequence[int], onboot: bool) -> Verdict:
-    guests = guests_by_vmid(facts)
+def _has_onboot(facts: Cluster, *, vmids: Sequence[int], onboot: bool) -> Verdict:
+    guests = facts.guests_by_vmid
     for vmid in vmids:
         guest = guests.get(vmid)
         if guest is None or guest.conf is None:

@@ -10,16 +10,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 
 from pvefleet.core.formatting import count, listed
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.steps.start_stop import GuestStart
 from pvefleet.features.maintenance import unplanned_guests
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
-from pvefleet.model.guests.running import is_running
-from pvefleet.model.membership import is_standalone_host, membership
 from pvefleet.model.network.links import link_rows
 from pvefleet.model.runs.detached_tasks import is_not_running, task_on
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
@@ -28,12 +26,12 @@ BootIds = Mapping[str, str]
 """Each node's boot ID before the shutdown."""
 
 
-def were_powered_off(facts: ClusterFacts, *, nodes: Collection[str], boots: BootIds) -> Verdict:
+def were_powered_off(facts: Cluster, *, nodes: Collection[str], boots: BootIds) -> Verdict:
     """Check that these nodes are off, or have been off since the shutdown began."""
     for name in nodes:
         node = facts.responding_node(name)
         if node is None:
-            viewers = membership(facts).seen_by(name)
+            viewers = facts.membership.seen_by(name)
             if viewers:
                 return unmet(f"{name} is unreachable but still in the corosync membership of {viewers[0]}")
         elif not node.machine.is_read or node.machine.value.boot_id == boots[name]:
@@ -41,48 +39,48 @@ def were_powered_off(facts: ClusterFacts, *, nodes: Collection[str], boots: Boot
     return MET
 
 
-def any_was_powered_off(facts: ClusterFacts, *, boots: BootIds) -> Verdict:
+def any_was_powered_off(facts: Cluster, *, boots: BootIds) -> Verdict:
     """Check that at least one node is off, or has been off since the shutdown began."""
     has_begun = any(were_powered_off(facts, nodes=(name,), boots=boots).met for name in boots)
     return MET if has_begun else unmet("no node has been powered off")
 
 
 def passes_or_powered_off(
-    facts: ClusterFacts, *, checks: tuple[Check, ...], nodes: Collection[str], boots: BootIds
+    facts: Cluster, *, checks: tuple[Check, ...], nodes: Collection[str], boots: BootIds
 ) -> Verdict:
     """Check a step that precedes the power-off of *nodes*. The step counts as done once they have been off."""
     return MET if were_powered_off(facts, nodes=nodes, boots=boots).met else first_unmet(checks, facts)
 
 
-def all_nodes_respond(facts: ClusterFacts, *, nodes: Collection[str]) -> Verdict:
+def all_nodes_respond(facts: Cluster, *, nodes: Collection[str]) -> Verdict:
     """Check that all of these nodes respond. It is unknown what is running on a node that does not."""
     unreachable = next((name for name in nodes if facts.responding_node(name) is None), "")
     return unmet(f"{unreachable} is unreachable") if unreachable else MET
 
 
-def nothing_runs(facts: ClusterFacts, *, nodes: Collection[str], boots: BootIds) -> Verdict:
+def nothing_runs(facts: Cluster, *, nodes: Collection[str], boots: BootIds) -> Verdict:
     """Check that no guest and no task is running on these nodes. Nodes that are off pass."""
     still_on = (name for name in nodes if not were_powered_off(facts, nodes=(name,), boots=boots).met)
     return first_unmet(tuple(partial(unplanned_guests.nothing_runs, node=name) for name in still_on), facts)
 
 
-def watchdogs_released(facts: ClusterFacts) -> Verdict:
+def watchdogs_released(facts: Cluster) -> Verdict:
     """Check that no responding node has an armed watchdog, which would reset the node when quorum is lost."""
     released = cluster_health.nodes_with_released_watchdog(facts)
     armed = next((node.name for node in facts.responding_nodes if node.name not in released), "")
     return unmet(cluster_health.describe_watchdog(facts, armed)) if armed else MET
 
 
-def guests_are_off(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], boots: BootIds) -> Verdict:
+def guests_are_off(facts: Cluster, *, guests: Sequence[ClusterGuest], boots: BootIds) -> Verdict:
     """Check that all of these guests are off. Failed shutdowns are reported once the other guests are off."""
     waiting, failed = [], []
     for guest in guests:
         if were_powered_off(facts, nodes=(guest.node,), boots=boots).met:
             continue
-        runs = is_running(facts, guest.node, guest.vmid)
-        if runs is None:
+        runs = facts.is_running(guest.vmid, on=guest.node)
+        if runs.is_unknown:
             return unmet(f"the running guests on {guest.node} could not be read")
-        if not runs:
+        if runs.is_no:
             continue
         task = task_on(facts, node=guest.node, task=f"guest-{guest.vmid}")
         if task is not None and task.failure:
@@ -95,24 +93,24 @@ def guests_are_off(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], boots
     return failed_permanently("; ".join(failed)) if failed else MET
 
 
-def started_or_failed(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
+def started_or_failed(facts: Cluster, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
     """Check that each guest is running or has failed to start, so that the next group can start."""
     return _running(facts, guests, key, strict=False)
 
 
-def all_guests_running(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
+def all_guests_running(facts: Cluster, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
     """Check that all of these guests are running."""
     return _running(facts, guests, key, strict=True)
 
 
-def _running(facts: ClusterFacts, guests: Sequence[ClusterGuest], key: str, *, strict: bool) -> Verdict:
+def _running(facts: Cluster, guests: Sequence[ClusterGuest], key: str, *, strict: bool) -> Verdict:
     waiting, failed, owners = [], [], unanimous_owners(facts).or_else({})
     for guest in guests:
-        runs = is_running(facts, guest.node, guest.vmid)
-        if runs is None:
+        runs = facts.is_running(guest.vmid, on=guest.node)
+        if runs.is_unknown:
             return unmet(f"the running guests on {guest.node} could not be read")
         # An operator may have moved the guest, and started it there.
-        if runs or is_running(facts, owners.get(guest.vmid, guest.node), guest.vmid):
+        if runs.is_yes or facts.is_running(guest.vmid, on=owners.get(guest.vmid, guest.node)).is_yes:
             continue
         task = task_on(facts, node=guest.node, task=start_task_name(guest, key))
         if task is not None and task.failure:
@@ -127,13 +125,13 @@ def _running(facts: ClusterFacts, guests: Sequence[ClusterGuest], key: str, *, s
     return failed_permanently("; ".join(failed)) if failed and strict else MET
 
 
-def _while_tasks_run(facts: ClusterFacts, tasks: Iterable[tuple[str, str]], why: str) -> Verdict:
+def _while_tasks_run(facts: Cluster, tasks: Iterable[tuple[str, str]], why: str) -> Verdict:
     """Return a failure that is final once the *tasks*, each a node and a name, are known to have ended."""
     have_ended = all(is_not_running(facts, node=node, task=task).met for node, task in tasks)
     return Verdict(False, why, final=have_ended, needs_second_poll=True)
 
 
-def unmoved_guests_run_nowhere_else(facts: ClusterFacts, *, starts: Sequence[GuestStart]) -> Verdict:
+def unmoved_guests_run_nowhere_else(facts: Cluster, *, starts: Sequence[GuestStart]) -> Verdict:
     """Check the guests that their planned node may still own. That node cannot start a guest that has moved away."""
     owners = unanimous_owners(facts).or_else({})
     unmoved = [start for start in starts if owners.get(start.vmid, start.target) == start.target]
@@ -150,13 +148,13 @@ def guest_label(guest: ClusterGuest) -> str:
     return f"{TYPE_LABELS[guest.type]} {guest.vmid} on {guest.node}"
 
 
-def cluster_has_formed(facts: ClusterFacts, *, except_nodes: Collection[str] = ()) -> Verdict:
+def cluster_has_formed(facts: Cluster, *, except_nodes: Collection[str] = ()) -> Verdict:
     """Check that all nodes except *except_nodes* respond, form one quorate and connected membership, and can write
     /etc/pve. A standalone host only needs its /etc/pve.
     """
-    if is_standalone_host(facts):
+    if facts.is_standalone:
         return cluster_health.is_pmxcfs_writable(facts, node=facts.nodes[0].name)
-    members = membership(facts)
+    members = facts.membership
     everyone = {peer.nodeid for peer in members.peers if peer.name not in except_nodes}
     if not everyone:
         return unmet("corosync.conf could not be read on any node")

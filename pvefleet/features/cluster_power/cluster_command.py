@@ -26,7 +26,6 @@ from pvefleet.engine.guard import BASE, CLUSTER_LOCK, SET_ENVIRONMENT
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.features.cluster_power import cluster_checks, missed_shutdown
 from pvefleet.features.cluster_power.emergency import record, restore
@@ -34,6 +33,7 @@ from pvefleet.features.cluster_power.emergency.record import RECORDS, NewerForma
 from pvefleet.features.cluster_power.shutdown_cluster import Premise, ShutdownCluster
 from pvefleet.features.cluster_power.start_cluster import StartCluster
 from pvefleet.features.node_power.command import node_power
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.standing import without_unjoined_nodes
 from pvefleet.model.runs.last_shutdown import marked_shutdown
 
@@ -98,9 +98,7 @@ def _is_marked_as_pending(fleet: Fleet, run: str) -> bool:
     return marked is not None and marked.state is not StartState.DONE and run in (marked.run, *marked.earlier)
 
 
-def pending_start(
-    fleet: Fleet, known: Sequence[KnownRun], facts: ClusterFacts, *, discard: bool = False
-) -> StartCluster:
+def pending_start(fleet: Fleet, known: Sequence[KnownRun], facts: Cluster, *, discard: bool = False) -> StartCluster:
     """Return the procedure that reverses the last shutdown, and any earlier one whose start it has interrupted.
 
     *facts* need LAST_SHUTDOWN and, if a node has missed the shutdown, the sections of :mod:`missed_shutdown`.
@@ -130,7 +128,7 @@ def _absent_nodes(fleet: Fleet, last: RecordedShutdown) -> list[str]:
 
 
 def _with_guests_of_absent_nodes(
-    fleet: Fleet, facts: ClusterFacts, start: StartCluster, last: RecordedShutdown
+    fleet: Fleet, facts: Cluster, start: StartCluster, last: RecordedShutdown
 ) -> StartCluster:
     """Add the guests of the nodes that missed the shutdown, such as a node that lost its power first."""
     began = datetime.fromisoformat(last[0].header.started).timestamp()

@@ -8,13 +8,12 @@ from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guest_power import was_running
 from pvefleet.features.guests.selector import ALL_GUESTS
 from pvefleet.features.guests.startup import startup_of
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 
 READS = was_running.SECTIONS
 _MAX_RECORD_AGE = 3600.0
@@ -22,12 +21,12 @@ _MAX_RECORD_AGE = 3600.0
 
 
 def running_before(
-    facts: ClusterFacts, nodes: Collection[str], shutdown_at: float
+    facts: Cluster, nodes: Collection[str], shutdown_at: float
 ) -> tuple[tuple[ClusterGuest, ...], tuple[str, ...]]:
     """Return the guests that were running on *nodes* and are not now, and the nodes for which that is unknown."""
     if not nodes or not facts.responding_nodes:
         return (), ()
-    inventory, vmids, unknown = guest_inventory(facts), set[int](), []
+    inventory, vmids, unknown = facts.guest_inventory, set[int](), []
     if not inventory.known:
         raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
     for node in facts.responding_nodes:

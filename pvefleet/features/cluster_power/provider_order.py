@@ -8,13 +8,12 @@ from functools import partial
 
 from pvefleet.core.formatting import listed
 from pvefleet.engine.steps import VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests.providers import current_providers, disk_storages, find_providers
-from pvefleet.model.guests.inventory import guests_by_vmid
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 READS = frozenset({REPLICATION_CONFIG})
@@ -22,9 +21,9 @@ SHUTDOWN_READS = READS | {TRANSFER_NETWORKS}
 _STORAGE_TIMEOUT = 600.0
 
 
-def with_provider_levels(facts: ClusterFacts, guests: Sequence[ClusterGuest]) -> tuple[ClusterGuest, ...]:
+def with_provider_levels(facts: Cluster, guests: Sequence[ClusterGuest]) -> tuple[ClusterGuest, ...]:
     """Return *guests* with the level and the storages of each provider among them."""
-    known = guests_by_vmid(facts)
+    known = facts.guests_by_vmid
     present = [known[guest.vmid] for guest in guests if guest.vmid in known]
     providers = find_providers(facts, present)
     owners = {name: provider.vmid for name, provider in providers.storages.items() if provider.vmid is not None}
@@ -46,7 +45,7 @@ def with_provider_levels(facts: ClusterFacts, guests: Sequence[ClusterGuest]) ->
     )
 
 
-def providing_nodes(facts: ClusterFacts) -> set[str]:
+def providing_nodes(facts: Cluster) -> set[str]:
     """Return the nodes that serve a storage. Other nodes cannot unmount that storage once its server is off."""
     return {provider.node for provider in current_providers(facts).storages.values() if provider.vmid is None}
 
@@ -62,7 +61,7 @@ def wait_for_storages_step(level: int, storages: Sequence[str]) -> VerificationS
     )
 
 
-def _are_active(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
+def _are_active(facts: Cluster, *, names: Sequence[str]) -> Verdict:
     for node in facts.responding_nodes:
         for storage in node[STORAGES].storages.value:
             if storage.name in names and storage.status not in ("active", "disabled"):

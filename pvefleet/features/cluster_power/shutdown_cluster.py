@@ -32,7 +32,6 @@ from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert, Step, StepWithGoal
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
@@ -54,11 +53,10 @@ from pvefleet.features.maintenance import ceph_steps
 from pvefleet.features.maintenance.ceph_steps import CephBefore
 from pvefleet.features.maintenance.guest_verdicts import SHUT_DOWN
 from pvefleet.model.ceph import health as ceph_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.identity import identity_of
-from pvefleet.model.guests.inventory import CONSOLE_TASKS, guest_inventory
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.names import node_names
+from pvefleet.model.guests.inventory import CONSOLE_TASKS
 
 READS = frozenset(
     {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}
@@ -159,7 +157,7 @@ class ShutdownCluster(Procedure[Premise]):
         """Return the cluster's name, because an operator who is not on site may be unable to power it on again."""
         return Confirmation(premise.cluster if premise else "")
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Return the guests and nodes that go down."""
         forced = self.stop_rest and premise.guests
         return (
@@ -178,8 +176,8 @@ class ShutdownCluster(Procedure[Premise]):
             text = f"to start the cluster again, power on the nodes{first} and run"
             yield pvefleet_step(text, TaskCall(self.traits.next_task))
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        view = build_ha_model(facts)
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
+        view = facts.ha
         for node in facts.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
@@ -199,7 +197,7 @@ class ShutdownCluster(Procedure[Premise]):
         if ceph and not (verdict := ceph_health.is_ceph_healthy(facts)).met:
             yield SITE_CEPH_UNHEALTHY.finding((*ceph_health.monitor_nodes(facts), ceph)[0], verdict.why)
         for guest in _running(facts):
-            if guest.lock and guest.has_running_task is False:
+            if guest.lock and guest.has_running_task.is_no:
                 message = f"guest {guest.vmid} is locked ({guest.lock}) and cannot be shut down"
                 emergency = manual_step("add --emergency, which ignores locks", condition="In a power failure")
                 fix = (emergency, *unlock_advice(facts, guest).fix())
@@ -208,7 +206,7 @@ class ShutdownCluster(Procedure[Premise]):
             if service.state == "error":
                 yield SITE_HA_RESOURCE_IN_ERROR.finding(service.sid, f"HA resource {service.sid} is in the error state")
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
         """Return the rows of the guests in the order in which they are shut down."""
         groups = shutdown_groups(_cluster_guests(facts))
         rows = (
@@ -218,12 +216,12 @@ class ShutdownCluster(Procedure[Premise]):
         )
         return Details(guests=(*rows, *autostart.plan_rows(facts)))
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.or_none}
         unknown = next((node.name for node in facts.responding_nodes if node.name not in boots), "")
         if unknown or not boots:
             raise Refused(f"the boot ID could not be read on {unknown or 'any node'}")
-        if not guest_inventory(facts).known:
+        if not facts.guest_inventory.known:
             raise Refused("the guest list could not be read")
         ha = DisarmHa("ignore").premise(facts)
         disarms = ha.used and not ha.disarmed
@@ -246,10 +244,10 @@ class ShutdownCluster(Procedure[Premise]):
             kept_off=autostart.guests_to_keep_off(facts),
             offline=ha.offline,
             marks_nodes=True,
-            hostnames=node_names(facts).cluster_names,
+            hostnames=facts.names.cluster_names,
         )
 
-    def _local_node(self, facts: ClusterFacts) -> str:
+    def _local_node(self, facts: Cluster) -> str:
         """Return the node that pvefleet runs on, or an empty string."""
         hosts = {node.machine.value.hostname: node.name for node in facts.responding_nodes if node.machine.or_none}
         return hosts.get(self.here, "")
@@ -319,13 +317,13 @@ def _done_once_off(step: StepWithGoal, premise: Premise) -> StepWithGoal:
     return step.wrap_done(partial(cluster_checks.passes_or_powered_off, nodes=premise.turns[0], boots=premise.boots))
 
 
-def _running(facts: ClusterFacts) -> tuple[Guest, ...]:
-    return tuple(guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
+def _running(facts: Cluster) -> tuple[Guest, ...]:
+    return tuple(guest for guest in facts.guests if guest.state is GuestState.RUNNING)
 
 
-def _cluster_guests(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+def _cluster_guests(facts: Cluster) -> tuple[ClusterGuest, ...]:
     """Return the running guests, each with its HA settings."""
-    resources = build_ha_model(facts).resources.or_else({})
+    resources = facts.ha.resources.or_else({})
     found = []
     for guest in _running(facts):
         resource = resources.get(sid_of(guest))

@@ -15,13 +15,13 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.agent import black_box
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS, StartState
 from pvefleet.facts.section import Reads
 from pvefleet.features.cluster_power.cluster_checks import all_guests_running, all_nodes_respond
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests.steps import guest_state, start_stop
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.last_shutdown import marked_shutdown, marker_of
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
@@ -140,7 +140,7 @@ def starting_commands(guests: Sequence[ClusterGuest]) -> tuple[Command, ...]:
     return _advance_commands("", StartState.STARTING, sorted({guest.node for guest in guests}))
 
 
-def _owes_no_start(facts: ClusterFacts, *, nodes: Sequence[str], guests: Sequence[ClusterGuest]) -> Verdict:
+def _owes_no_start(facts: Cluster, *, nodes: Sequence[str], guests: Sequence[ClusterGuest]) -> Verdict:
     """Check that the guests are running, if an undo has tried to start them or a node has been powered off."""
     shutdown = marked_shutdown(facts)
     is_untouched = shutdown is None or not (shutdown.rebooted or shutdown.state is StartState.STARTING)
@@ -149,14 +149,14 @@ def _owes_no_start(facts: ClusterFacts, *, nodes: Sequence[str], guests: Sequenc
     return all_guests_running(facts, guests=guests, key="")
 
 
-def _are_marked_in_this_boot(facts: ClusterFacts, *, nodes: Sequence[str]) -> Verdict:
+def _are_marked_in_this_boot(facts: Cluster, *, nodes: Sequence[str]) -> Verdict:
     shutdown = marked_shutdown(facts)
     if shutdown is not None and shutdown.rebooted.intersection(nodes):
         return unmet("the nodes still have the record of an earlier shutdown")
     return _have_state(facts, nodes=nodes, states=(StartState.MANUAL, StartState.REQUESTED))
 
 
-def _have_state(facts: ClusterFacts, *, nodes: Sequence[str], states: Sequence[StartState], run: str = "") -> Verdict:
+def _have_state(facts: Cluster, *, nodes: Sequence[str], states: Sequence[StartState], run: str = "") -> Verdict:
     """Check the markers of those *nodes* that respond. The others learn the state from them later."""
     responding = [node for node in facts.responding_nodes if node.name in nodes]
     for node in responding:
@@ -174,7 +174,7 @@ def standby_remarks(standbys: Sequence[str]) -> Iterator[NextStep]:
         )
 
 
-def auto_start_findings(facts: ClusterFacts, *, blocking: bool = False) -> Iterator[Finding]:
+def auto_start_findings(facts: Cluster, *, blocking: bool = False) -> Iterator[Finding]:
     """Yield a finding if no node could carry out an automatic start. *facts* need the BLACK_BOX section.
 
     With *blocking*, the finding refuses the shutdown until it is accepted.

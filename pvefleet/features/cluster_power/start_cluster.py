@@ -24,7 +24,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import TASKS
@@ -49,11 +48,10 @@ from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.standby_gate import started_by_armed_ha, with_standby_gate
 from pvefleet.features.maintenance import ceph_steps
 from pvefleet.features.maintenance.ceph_steps import CephBefore
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.model.guests.ownership import unanimous_owners
-from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.runs.last_shutdown import marked_shutdown
 
 READS = frozenset({GUEST_MARKS, HA, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}).union(
@@ -181,10 +179,10 @@ class StartCluster(Procedure[Premise]):
             standbys=tuple(dict.fromkeys((*self.standbys, *earlier.standbys))),
         )
 
-    def further_reads(self, facts: ClusterFacts) -> Reads:
+    def further_reads(self, facts: Cluster) -> Reads:
         return start_checks.READS if self._wanted(facts) else frozenset()
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the unreachable nodes, what forbids a guest's start, and a finding if no shutdown is recorded."""
         if self.discard:
             return
@@ -208,7 +206,7 @@ class StartCluster(Procedure[Premise]):
             )
             yield SITE_SHUTDOWN_NOT_RECORDED.finding(name, message, fix=fix)
 
-    def _guest_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def _guest_findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the instances on a standby, which refuse the run, and the findings that exclude only one guest."""
         left_out = self._left_out(facts)
         started = {guest.vmid for guest in self._wanted(facts)} - left_out.keys()
@@ -225,8 +223,8 @@ class StartCluster(Procedure[Premise]):
         keys = (key.partition(":") for key in self.accepted)
         return tuple(subject for code, _, subject in keys if code == SITE_NODE_UNREACHABLE.code)
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:
-        places = guests_by_vmid(facts)
+    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:
+        places = facts.guests_by_vmid
         own = {guest.vmid for guest in premise.guests} if premise else set()
         managed = self._managed(facts).keys() - own
         rows, left_out = [], self._left_out(facts)
@@ -241,7 +239,7 @@ class StartCluster(Procedure[Premise]):
             rows.append(GuestMove(guest.vmid, guest.name, guest.node, "", None, None, False, why, (), how=how))
         return Details(guests=tuple(rows))
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Return which guests this run and HA start. Run states are left out, because they change while nodes boot."""
         nodes = tuple(node.name for node in facts.responding_nodes) if self.shutdown else ()
         recorded, held_off = owed.recorded_starts(facts).or_else({}), self._held_off(facts)
@@ -253,7 +251,7 @@ class StartCluster(Procedure[Premise]):
         # This is checked again under the lease, so only one of several agents gets past it.
         if self.requires_state and not (marked and (marked.run, marked.state) == (self.shutdown, self.requires_state)):
             raise Refused("the automatic start is no longer requested", hint=suggest(TaskCall("cluster.start")))
-        inventory = guest_inventory(facts)
+        inventory = facts.guest_inventory
         if not inventory.known:
             raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
         ha = ArmHa().premise(facts)
@@ -293,13 +291,13 @@ class StartCluster(Procedure[Premise]):
             held_off=held_off,
         )
 
-    def _recorder(self, facts: ClusterFacts) -> str:
+    def _recorder(self, facts: Cluster) -> str:
         """Return the node that writes to /etc/pve. A start first waits until every node can do that."""
         names = [node.name for node in facts.responding_nodes]
         writable = [name for name in names if is_pmxcfs_writable(facts, node=name).met] if self.discard else []
         return (writable or names)[0]
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Name the guests that HA must not move or that are not started, and what could not be compared."""
         lines = [guest.explanation for guest in premise.kept]
         if premise.still_owed:
@@ -315,31 +313,31 @@ class StartCluster(Procedure[Premise]):
             yield remark(f"not started: {gates.format_vmids(vmids)}")
             yield suggest(TaskCall("cluster.status"))
 
-    def _kept_off(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+    def _kept_off(self, facts: Cluster) -> tuple[ClusterGuest, ...]:
         responding, held = {node.name for node in facts.responding_nodes}, self._held_off(facts)
         return tuple(
             ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
-            for guest in guest_inventory(facts).guests
+            for guest in facts.guests
             if guest.vmid in self.kept_off and guest.node in responding and guest.vmid not in held
         )
 
-    def _held_off(self, facts: ClusterFacts) -> tuple[int, ...]:
+    def _held_off(self, facts: Cluster) -> tuple[int, ...]:
         held = owed.held_guests(facts).or_else({})
         return tuple(vmid for vmid in self.kept_off if vmid in held and not held[vmid].released)
 
-    def _stale_locks(self, facts: ClusterFacts, vmids: set[int]) -> tuple[tuple[PlacedGuest, str], ...]:
+    def _stale_locks(self, facts: Cluster, vmids: set[int]) -> tuple[tuple[PlacedGuest, str], ...]:
         """Return the locks that no task holds. A node without quorum or power could not remove them."""
         removable = _LOCAL_LOCKS if self._excluded_nodes else _LOCAL_LOCKS | _CROSS_NODE_LOCKS
         return tuple(
             (PlacedGuest(guest.vmid, guest.type, guest.node), guest.lock)
-            for guest in guest_inventory(facts).guests
-            if guest.vmid in vmids and guest.lock and guest.lock in removable and guest.has_running_task is False
+            for guest in facts.guests
+            if guest.vmid in vmids and guest.lock and guest.lock in removable and guest.has_running_task.is_no
         )
 
-    def _wanted(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+    def _wanted(self, facts: Cluster) -> tuple[ClusterGuest, ...]:
         return () if self.discard else wanted_guests(facts, self.ran)
 
-    def _left_out(self, facts: ClusterFacts) -> Mapping[int, LeftOut]:
+    def _left_out(self, facts: Cluster) -> Mapping[int, LeftOut]:
         """Return the wanted guests that this run does not start."""
         return left_out_guests(
             facts,
@@ -355,7 +353,7 @@ class StartCluster(Procedure[Premise]):
         ran = {guest.vmid for guest in self.ran or () if managed.get(guest.vmid, STARTED) == STARTED}
         return tuple((vmid, why.reason) for vmid, why in sorted(left_out.items()) if why.stays_owed and vmid in ran)
 
-    def _managed(self, facts: ClusterFacts) -> Mapping[int, str]:
+    def _managed(self, facts: Cluster) -> Mapping[int, str]:
         """Return the guests that HA manages once it is armed, each with its requested state.
 
         If the HA services were stopped, the resources are ``ignored`` until then, so their recorded states are used.
@@ -365,8 +363,8 @@ class StartCluster(Procedure[Premise]):
             return {}
         left_ignored = {guest.vmid for guest in ha.kept if guest.is_ignored}
         before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
-        resources = build_ha_model(facts).resources.value
-        found = {guest.vmid: resources.get(sid_of(guest)) for guest in guest_inventory(facts).guests}
+        resources = facts.ha.resources.value
+        found = {guest.vmid: resources.get(sid_of(guest)) for guest in facts.guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}
         return {vmid: state for vmid, state in now.items() if state != IGNORED and vmid not in left_ignored}

@@ -8,7 +8,6 @@ from functools import partial
 from pvefleet.core.task_traits import traits_of
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
@@ -18,13 +17,13 @@ from pvefleet.features.cluster_power.start_cluster import StartCluster
 from pvefleet.features.guests.placement.fit import Doubt
 from pvefleet.features.guests.placement.node_fit import needs_of
 from pvefleet.features.maintenance import ceph_steps
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
 
 READS = start_cluster.READS | {STORAGES, SEPARATE_STORAGES, REPLICATION, *missed_shutdown.READS}
 
 
-def is_ready(facts: ClusterFacts, start: StartCluster) -> Verdict:
+def is_ready(facts: Cluster, start: StartCluster) -> Verdict:
     """Check that all nodes, quorum, Ceph and the storages of the guests are back, unless a guest provides them."""
     guests = with_provider_levels(facts, start.ran or ())
     provided = {name for guest in guests for name in guest.serves}
@@ -32,8 +31,8 @@ def is_ready(facts: ClusterFacts, start: StartCluster) -> Verdict:
     return first_unmet((cluster_checks.cluster_has_formed, *ceph_steps.node_return_checks(start.ceph), storages), facts)
 
 
-def _are_storages_active(facts: ClusterFacts, *, vmids: set[int], provided: set[str]) -> Verdict:
-    inventory = guest_inventory(facts)
+def _are_storages_active(facts: Cluster, *, vmids: set[int], provided: set[str]) -> Verdict:
+    inventory = facts.guest_inventory
     if not inventory.known:
         return unmet("the guest list could not be read")
     storages = {node.name: node[STORAGES].storages.or_none for node in facts.responding_nodes}

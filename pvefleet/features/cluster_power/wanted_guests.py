@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.owed_starts import OwedStart
 from pvefleet.facts.runs.last_shutdown import StartState
 from pvefleet.features.cluster_power import autostart
@@ -13,9 +12,9 @@ from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests import owed, start_checks
 from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.startup import startup_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.identity import identity_of, is_another_guest
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.model.runs.last_shutdown import marker_of
 
 
@@ -31,12 +30,12 @@ class LeftOut:
     code: str = ""
 
 
-def wanted_guests(facts: ClusterFacts, ran: Sequence[ClusterGuest] | None) -> tuple[ClusterGuest, ...]:
+def wanted_guests(facts: Cluster, ran: Sequence[ClusterGuest] | None) -> tuple[ClusterGuest, ...]:
     """Return the guests that *ran* before or, if that is unknown, have ``onboot: 1``; and those still owed a start."""
     if ran is None:
-        ran = [_cluster_guest(guest) for guest in guest_inventory(facts).guests if autostart.starts_with_node(guest)]
+        ran = [_cluster_guest(guest) for guest in facts.guests if autostart.starts_with_node(guest)]
     wanted = {guest.vmid: guest for guest in ran if not site_held_for(facts, guest.vmid)}
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     for vmid, debt in owed.owed_guests(facts).or_else({}).items():
         if isinstance(debt, OwedStart) and vmid in guests:
             wanted[vmid] = replace(wanted.get(vmid) or _cluster_guest(guests[vmid]), node=guests[vmid].node)
@@ -44,7 +43,7 @@ def wanted_guests(facts: ClusterFacts, ran: Sequence[ClusterGuest] | None) -> tu
 
 
 def left_out_guests(
-    facts: ClusterFacts,
+    facts: Cluster,
     wanted: Sequence[ClusterGuest],
     *,
     boots: Mapping[str, str] | None,
@@ -60,7 +59,7 @@ def left_out_guests(
         managed: the guests that HA starts, on whichever node.
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
-    guests, left_out = guests_by_vmid(facts), {}
+    guests, left_out = facts.guests_by_vmid, {}
     stopped = () if boots is None else owed.stopped_after_start(facts, _marker_times(facts, boots))
     for guest in wanted:
         now = guests.get(guest.vmid)
@@ -81,7 +80,7 @@ def left_out_guests(
     return left_out
 
 
-def _marker_times(facts: ClusterFacts, boots: Mapping[str, str]) -> Mapping[str, float]:
+def _marker_times(facts: Cluster, boots: Mapping[str, str]) -> Mapping[str, float]:
     """Return when the shutdown began by each node's clock, so that the shutdown's own tasks do not count."""
     times: dict[str, float] = {}
     for node in facts.responding_nodes:

@@ -9,11 +9,10 @@ from pvefleet.core.findings.changes import OTHER_ROLLBACK_PENDING
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.totem import RELOAD_ACROSS_VERSIONS
 from pvefleet.core.versions import node_with_oldest_version, version_numbers
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.features.corosync.sources.fallback import FALLBACK, FallbackFacts
 from pvefleet.model import cluster_health
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.links import link_rows
 from pvefleet.model.verdict import MET, Verdict, unmet
 
@@ -21,12 +20,12 @@ _LINK_TIMER_FIX_VERSION = (3, 1, 10)
 """The first corosync version that adjusts the link timers to a new token timeout in the same reload."""
 
 
-def rollback_states(facts: ClusterFacts) -> dict[str, FallbackFacts | None]:
+def rollback_states(facts: Cluster) -> dict[str, FallbackFacts | None]:
     """Return the state of the rollback timer on each node; None if it could not be read."""
     return {node.name: node[FALLBACK].or_none for node in facts.nodes}
 
 
-def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def leftover_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node on which the rollback of another change is still armed or running."""
     for name, state in rollback_states(facts).items():
         if state is not None and (state.armed or state.is_running):
@@ -39,7 +38,7 @@ def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield OTHER_ROLLBACK_PENDING.finding(name, message)
 
 
-def corosync_versions(facts: ClusterFacts) -> dict[str, str]:
+def corosync_versions(facts: Cluster) -> dict[str, str]:
     """Return the corosync version of each node on which it could be read. *facts* must include HEALTH."""
     by_node = {node.name: node[HEALTH].corosync_version.or_none for node in facts.responding_nodes if node.has(HEALTH)}
     return {name: version for name, version in by_node.items() if version}
@@ -58,14 +57,14 @@ def version_findings(cluster: str, by_node: Mapping[str, str]) -> Iterator[Findi
         yield RELOAD_ACROSS_VERSIONS.finding(cluster, message, evidence, node=node_with_oldest_version(by_node))
 
 
-def watchdog_findings(facts: ClusterFacts, kind: Kind) -> Iterator[Finding]:
+def watchdog_findings(facts: Cluster, kind: Kind) -> Iterator[Finding]:
     """Yield a finding for each node whose watchdog is armed or unknown, unless HA is disarmed on all nodes."""
     if not cluster_health.is_ha_disarmed(facts).met:
         for name in cluster_health.armed_nodes(facts):
             yield kind.finding(name, cluster_health.describe_watchdog(facts, name))
 
 
-def staged_or_written(facts: ClusterFacts, *, later: Sequence[str]) -> Verdict:
+def staged_or_written(facts: Cluster, *, later: Sequence[str]) -> Verdict:
     """Check that every node has staged the first SHA-256 digest in *later*, or that one of them is already written."""
     if conf_is_written(facts, digests=later).met:
         return MET
@@ -77,7 +76,7 @@ def staged_or_written(facts: ClusterFacts, *, later: Sequence[str]) -> Verdict:
     return MET
 
 
-def staged_conf_is_valid(facts: ClusterFacts) -> Verdict:
+def staged_conf_is_valid(facts: Cluster) -> Verdict:
     """Check that corosync on every node has validated the staged configuration."""
     for name, state in rollback_states(facts).items():
         if state is None or not state.test:
@@ -87,14 +86,14 @@ def staged_conf_is_valid(facts: ClusterFacts) -> Verdict:
     return MET
 
 
-def armed_or_written(facts: ClusterFacts, *, version: int, seconds: float, later: Sequence[str]) -> Verdict:
+def armed_or_written(facts: Cluster, *, version: int, seconds: float, later: Sequence[str]) -> Verdict:
     """Check that :func:`rollback_is_armed` passes, or that one of the SHA-256 digests in *later* is already written."""
     return (
         MET if conf_is_written(facts, digests=later).met else rollback_is_armed(facts, version=version, seconds=seconds)
     )
 
 
-def rollback_is_armed(facts: ClusterFacts, *, version: int, seconds: float) -> Verdict:
+def rollback_is_armed(facts: Cluster, *, version: int, seconds: float) -> Verdict:
     """Check that the rollback timer for *version* is armed on every node, with at least *seconds* remaining."""
     for name, state in rollback_states(facts).items():
         if state is None:
@@ -109,7 +108,7 @@ def rollback_is_armed(facts: ClusterFacts, *, version: int, seconds: float) -> V
     return MET
 
 
-def no_rollback_running(facts: ClusterFacts) -> Verdict:
+def no_rollback_running(facts: Cluster) -> Verdict:
     """Check that no rollback is running on any node."""
     for name, state in rollback_states(facts).items():
         if state is None:
@@ -119,7 +118,7 @@ def no_rollback_running(facts: ClusterFacts) -> Verdict:
     return MET
 
 
-def rollback_is_removed(facts: ClusterFacts) -> Verdict:
+def rollback_is_removed(facts: Cluster) -> Verdict:
     """Check that every node confirms that the rollback timer and its files are removed."""
     for name, state in rollback_states(facts).items():
         if state is None:
@@ -130,7 +129,7 @@ def rollback_is_removed(facts: ClusterFacts) -> Verdict:
     return MET
 
 
-def conf_is_written(facts: ClusterFacts, *, digests: Collection[str], rollback_digest: str = "") -> Verdict:
+def conf_is_written(facts: Cluster, *, digests: Collection[str], rollback_digest: str = "") -> Verdict:
     """Check that /etc/pve/corosync.conf has one of the SHA-256 *digests* on every responding node.
 
     *rollback_digest* is the digest of the file that the automatic rollback writes, or empty to treat it like any other.
@@ -151,7 +150,7 @@ def conf_is_written(facts: ClusterFacts, *, digests: Collection[str], rollback_d
     return MET if facts.responding_nodes else unmet("no node could be read")
 
 
-def all_run_version(facts: ClusterFacts, *, version: int) -> Verdict:
+def all_run_version(facts: Cluster, *, version: int) -> Verdict:
     """Check that all nodes have the same configuration, run *version*, and see every member running *version*."""
     consistent = cluster_health.all_run_same_config(facts)
     if not consistent.met:
@@ -168,28 +167,28 @@ def all_run_version(facts: ClusterFacts, *, version: int) -> Verdict:
     return MET
 
 
-def links_are_connected(facts: ClusterFacts, *, links: Collection[int]) -> Verdict:
+def links_are_connected(facts: Cluster, *, links: Collection[int]) -> Verdict:
     """Check that *links* are connected between all nodes, as seen from both ends."""
-    rows = [row for row in link_rows(facts, membership(facts)) if row.link in links]
+    rows = [row for row in link_rows(facts, facts.membership) if row.link in links]
     if not rows or {row.link for row in rows} != set(links):
         wanted = ", ".join(f"link {link}" for link in sorted(links))
         return unmet(f"not all nodes have corosync {wanted}" if wanted else "no other corosync link would remain")
     return cluster_health.are_links_connected(rows)
 
 
-def pmxcfs_writable_on_all(facts: ClusterFacts) -> Verdict:
+def pmxcfs_writable_on_all(facts: Cluster) -> Verdict:
     """Check that pmxcfs is writable on every node."""
     verdicts = (cluster_health.is_pmxcfs_writable(facts, node=node.name) for node in facts.nodes)
     return next((verdict for verdict in verdicts if not verdict.met), MET)
 
 
-def disk_space_on_all(facts: ClusterFacts) -> Verdict:
+def disk_space_on_all(facts: Cluster) -> Verdict:
     """Check that every node has free disk space. A node with a full disk would keep the old corosync.conf."""
     verdicts = (cluster_health.has_space_for_corosync(facts, node=node.name) for node in facts.nodes)
     return next((verdict for verdict in verdicts if not verdict.met), MET)
 
 
-def watchdogs_allow_change(facts: ClusterFacts, *, code: str, accepted: Sequence[str], node: str = "") -> Verdict:
+def watchdogs_allow_change(facts: Cluster, *, code: str, accepted: Sequence[str], node: str = "") -> Verdict:
     """Check that HA is disarmed everywhere, or that *code* is accepted for each armed node (only *node*, if given)."""
     if cluster_health.is_ha_disarmed(facts).met:
         return MET

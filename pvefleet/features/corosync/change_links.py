@@ -22,7 +22,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.section import Section
 from pvefleet.features.corosync import change_checks, link_edit, link_findings, reconnect_checks
@@ -32,8 +31,8 @@ from pvefleet.features.corosync.link_edit import token_findings
 from pvefleet.features.corosync.link_findings import AddressProbe, LinkFacts, collect_link_facts
 from pvefleet.features.corosync.reconnect_steps import reconnect_premise, reconnect_steps
 from pvefleet.features.ha import disarm_steps
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import is_split_without_quorum, newest_corosync_conf
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.membership import is_split_without_quorum
 from pvefleet.model.quorum.totem import ConfEdit
 
 
@@ -49,10 +48,10 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
     accepted: tuple[str, ...] = ()
     disarm_ha: bool = False
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the findings that would leave a node without a link, and the nodes whose watchdog stays armed."""
         yield from change_checks.leftover_findings(facts)
-        record = newest_corosync_conf(facts)
+        record = facts.corosync_conf
         if record is not None:
             yield from self._link_findings(record.conf, collect_link_facts(facts, self.asked))
             yield from self._token_findings(record.conf, facts)
@@ -61,9 +60,9 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
         else:
             yield from change_checks.watchdog_findings(facts, LINK_CHANGE_WATCHDOG_ARMED)
 
-    def premise(self, facts: ClusterFacts) -> writing.ConfChangePremise:
+    def premise(self, facts: Cluster) -> writing.ConfChangePremise:
         """Return the new corosync.conf contents."""
-        record = newest_corosync_conf(facts)
+        record = facts.corosync_conf
         if record is None:
             raise Refused("corosync.conf could not be read from any node")
         # Continue from the highest config_version that any node has in a file or at runtime.
@@ -79,15 +78,15 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
         steps = writing.conf_change_steps(premise, accepted=self.accepted, guarded=True)
         yield Lane(disarm_steps.with_ha_disarmed(steps, through=premise.editor if premise.disarms else ""))
 
-    def plan_details(self, premise: writing.ConfChangePremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: writing.ConfChangePremise | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(diff=tuple(line for edit in premise.edits for line in edit.diff) if premise else ())
 
-    def _token_findings(self, conf: CorosyncConf, facts: ClusterFacts) -> Iterator[Finding]:
+    def _token_findings(self, conf: CorosyncConf, facts: Cluster) -> Iterator[Finding]:
         try:
             planned = self._edits(conf)
         except (ParseError, ValueError):
             return  # the other findings explain why the change is impossible
-        yield from token_findings(conf, read(planned[-1].text), ha_managed=build_ha_model(facts).has_resources)
+        yield from token_findings(conf, read(planned[-1].text), ha_managed=facts.ha.has_resources)
 
     def _link_findings(self, conf: CorosyncConf, world: LinkFacts) -> Iterator[Finding]:
         raise NotImplementedError
@@ -121,8 +120,8 @@ class AddLink(_LinkChange):
     def summary(self) -> str:
         return f"add corosync link {self.link}"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        record = newest_corosync_conf(facts)
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
+        record = facts.corosync_conf
         if record is None or not is_split_without_quorum(facts):
             fix = reconnect_checks.forced_quorum_fix(facts)
             for finding in _LinkChange.findings(self, facts):
@@ -136,11 +135,11 @@ class AddLink(_LinkChange):
         yield from self._token_findings(record.conf, facts)
         yield from reconnect_checks.risk_findings(facts)
 
-    def late_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def late_findings(self, facts: Cluster) -> Iterator[Finding]:
         return reconnect_checks.risk_findings(facts)
 
-    def premise(self, facts: ClusterFacts) -> writing.ConfChangePremise:
-        premise, record = _LinkChange.premise(self, facts), newest_corosync_conf(facts)
+    def premise(self, facts: Cluster) -> writing.ConfChangePremise:
+        premise, record = _LinkChange.premise(self, facts), facts.corosync_conf
         return reconnect_premise(premise, record.conf) if record and is_split_without_quorum(facts) else premise
 
     def lanes(self, premise: writing.ConfChangePremise) -> Iterator[Lane]:
@@ -149,7 +148,7 @@ class AddLink(_LinkChange):
         else:
             yield from _LinkChange.lanes(self, premise)
 
-    def impact(self, premise: writing.ConfChangePremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: writing.ConfChangePremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         if not premise.without_quorum:
             return ()
         return (f"the nodes regain quorum over link {self.link}; after that, the run cannot be undone",)

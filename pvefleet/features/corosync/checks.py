@@ -19,7 +19,6 @@ from pvefleet.core.findings.totem import (
     SAME_VERSION_OTHER_CONTENT,
 )
 from pvefleet.core.report import LinkAddress
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.features.corosync.conf_edit import interface_of, syntax_findings
@@ -38,8 +37,9 @@ from pvefleet.features.corosync.report import (
 )
 from pvefleet.features.corosync.totem_plan import timer_or_syntax_findings
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import Membership, in_no_cluster, membership, newest_corosync_conf
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.membership import Membership, in_no_cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import node_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.quorum.config_consistency import config_findings, running_config_version
@@ -65,10 +65,10 @@ _TIMERS = {
 _LINK_TIMERS = {"ping_timeout": "ms", "ping_interval": "ms", "pong_count": ""}
 
 
-def corosync_report(facts: ClusterFacts) -> CorosyncReport:
+def corosync_report(facts: Cluster) -> CorosyncReport:
     """Build the report. If *facts* include HA, the timers are also checked against HA's time limit."""
-    members = membership(facts)
-    record = newest_corosync_conf(facts)
+    members = facts.membership
+    record = facts.corosync_conf
     drift = drift_rows(facts)
     findings = _findings(facts, members, record, drift)
     return CorosyncReport(
@@ -90,7 +90,7 @@ def corosync_report(facts: ClusterFacts) -> CorosyncReport:
     )
 
 
-def _copy_row(node: NodeFacts) -> CopyRow:
+def _copy_row(node: ClusterNode) -> CopyRow:
     record, local = node.conf_cluster_file.or_none, node.conf_running_file.or_none
     return CopyRow(
         name=node.name,
@@ -103,7 +103,7 @@ def _copy_row(node: NodeFacts) -> CopyRow:
     )
 
 
-def _reload_result(node: NodeFacts) -> Reload:
+def _reload_result(node: ClusterNode) -> Reload:
     cmap = node.cmap.or_none
     if cmap is None:
         return Reload.UNKNOWN
@@ -113,7 +113,7 @@ def _reload_result(node: NodeFacts) -> Reload:
     return Reload.OK if status == _RELOADED else Reload.REFUSED
 
 
-def _note(node: NodeFacts) -> str:
+def _note(node: ClusterNode) -> str:
     if node.error is not None:
         return node.error.message
     if in_no_cluster(node):
@@ -124,7 +124,7 @@ def _note(node: NodeFacts) -> str:
     return ""
 
 
-def _timer_rows(facts: ClusterFacts, conf: CorosyncConf | None) -> Iterator[TimerRow]:
+def _timer_rows(facts: Cluster, conf: CorosyncConf | None) -> Iterator[TimerRow]:
     running_timers = {
         node.name: node_timers
         for node in facts.responding_nodes
@@ -187,7 +187,7 @@ def _link_origin(name: str, interface: Section, number: int) -> tuple[Origin, st
 
 
 def _findings(
-    facts: ClusterFacts, members: Membership, record: ConfFile | None, drift: tuple[DriftRow, ...]
+    facts: Cluster, members: Membership, record: ConfFile | None, drift: tuple[DriftRow, ...]
 ) -> Iterator[Finding]:
     yield from quorum_findings(facts, members)
     yield from unreachable_node_findings(facts, members)
@@ -201,7 +201,7 @@ def _findings(
         yield from _timer_findings(facts, record.conf)
 
 
-def _content_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _content_findings(facts: Cluster) -> Iterator[Finding]:
     digests: dict[int, dict[str, list[str]]] = {}
     for node in facts.responding_nodes:
         for reading in (node.conf_cluster_file, node.conf_running_file):
@@ -215,7 +215,7 @@ def _content_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield SAME_VERSION_OTHER_CONTENT.finding(facts.cluster or facts.here or "cluster", message, evidence)
 
 
-def _rejected_reload_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _rejected_reload_findings(facts: Cluster) -> Iterator[Finding]:
     nodes_by_evidence: dict[tuple[str, ...], list[str]] = {}
     for node in facts.responding_nodes:
         if _reload_result(node) is Reload.REFUSED and node.cmap.is_read:
@@ -228,7 +228,7 @@ def _rejected_reload_findings(facts: ClusterFacts) -> Iterator[Finding]:
         )
 
 
-def _drift_findings(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
+def _drift_findings(facts: Cluster, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
     """Yield drift that a version mismatch does not explain. Version mismatches have their own findings."""
     behind = {
         node.name
@@ -262,7 +262,7 @@ def _drift_findings(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterato
 
 
 def _finding_for_nodes(
-    facts: ClusterFacts, kind: Kind, names: Sequence[str], message: str, evidence: tuple[str, ...]
+    facts: Cluster, kind: Kind, names: Sequence[str], message: str, evidence: tuple[str, ...]
 ) -> Finding:
     """Return one finding for all of *names*. Its subject is the node if there is only one, otherwise the cluster."""
     subject = names[0] if len(names) == 1 else facts.cluster or "cluster"
@@ -273,10 +273,10 @@ def _display_value(value: str | None) -> str:
     return "not set" if value is None else value
 
 
-def _timer_findings(facts: ClusterFacts, conf: CorosyncConf) -> Iterator[Finding]:
+def _timer_findings(facts: Cluster, conf: CorosyncConf) -> Iterator[Finding]:
     subject = facts.cluster or conf.cluster_name
     yield from syntax_findings(conf, subject)
-    used = any(node.has(HA) for node in facts.responding_nodes) and build_ha_model(facts).has_resources
+    used = facts.has(HA) and facts.ha.has_resources
     yield from timer_or_syntax_findings(conf, subject, len(conf.nodes), used, one_more=False)
 
 

@@ -15,11 +15,12 @@ from datetime import UTC
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.pmxcfs import ISOLATED_NODE_LOSES_CHANGES, ISOLATED_NODE_WOULD_OVERWRITE
 from pvefleet.core.report import ClusterReport
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.contents import DATABASE, Database, LastWrite
 from pvefleet.features.replication.rows import format_timestamp
 from pvefleet.features.reporting.fields import common_fields, live_state_finding
-from pvefleet.model.membership import Membership, in_no_cluster, membership, newest_corosync_conf, was_removed
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.membership import Membership, in_no_cluster, was_removed
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 
@@ -91,9 +92,9 @@ class _Partition:
         return self.database.last.version, self.database.last.at, self.main
 
 
-def compare_report(facts: ClusterFacts) -> CompareReport:
+def compare_report(facts: Cluster) -> CompareReport:
     """Return which side would win and what would be lost if all responding nodes reconnected now."""
-    members = membership(facts)
+    members = facts.membership
     sides = sorted(_sides(facts, members), key=lambda side: side.rank, reverse=True)
     shown = tuple(_side_row(side, sides[0]) for side in sides)
     findings = [
@@ -140,9 +141,9 @@ def _by_identity(database: Database) -> Mapping[str, tuple[str, LastWrite]]:
     }
 
 
-def _sides(facts: ClusterFacts, members: Membership) -> Iterator[_Partition]:
-    record = newest_corosync_conf(facts)
-    groups: dict[int | str, list[tuple[NodeFacts, Database]]] = {}
+def _sides(facts: Cluster, members: Membership) -> Iterator[_Partition]:
+    record = facts.corosync_conf
+    groups: dict[int | str, list[tuple[ClusterNode, Database]]] = {}
     for node in facts.responding_nodes:
         database = node[DATABASE].or_none
         if database is None or in_no_cluster(node) or was_removed(node, record):
@@ -156,7 +157,7 @@ def _sides(facts: ClusterFacts, members: Membership) -> Iterator[_Partition]:
         yield _Partition(tuple(node.name for node, _ in group), newest, key == 0, quorate)
 
 
-def _group(node: NodeFacts, members: Membership) -> int | str:
+def _group(node: ClusterNode, members: Membership) -> int | str:
     """Return the index of the partition that shares writes with *node*, or its name if its pmxcfs is isolated."""
     connected = node.members.is_read and node.members.value.cluster is not None
     partitions = (number for number, part in enumerate(members.partitions) if node.name in part.viewers)
@@ -194,7 +195,7 @@ def _describe_change(change: Undone) -> str:
     return f"{change.path}: written {change.at.replace('+00:00', 'Z')}"
 
 
-def _unanswered(facts: ClusterFacts) -> Iterator[Finding]:
+def _unanswered(facts: Cluster) -> Iterator[Finding]:
     for node in facts.responding_nodes:
         if node.has(DATABASE) and not in_no_cluster(node):
             yield from unread_source_findings(node, (node[DATABASE],))

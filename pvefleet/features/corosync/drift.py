@@ -9,11 +9,11 @@ from parsers.corosync_cmapctl import CmapDump
 from parsers.corosync_conf import CorosyncConf, Section
 from parsers.corosync_quorumtool import QuorumStatus
 from parsers.errors import ParseError
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.corosync import SETTINGS
 from pvefleet.features.corosync.report import DriftRow, Waits
 from pvefleet.features.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
-from pvefleet.model.membership import newest_corosync_conf
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.quorum.timers import LINK_NUMBER_KEYS, configured_timers, interface_number, running_timers
 from pvefleet.model.quorum.totem import Applies
 
@@ -85,12 +85,12 @@ def flatten_cmap(cmap: CmapDump) -> dict[str, str]:
     return settings
 
 
-def drift_rows(facts: ClusterFacts) -> tuple[DriftRow, ...]:
+def drift_rows(facts: Cluster) -> tuple[DriftRow, ...]:
     """Return each setting that differs between the newest configuration, a node's file and its running corosync.
 
     Nodes with the same difference share a row. A node that could not be read has no rows.
     """
-    record = newest_corosync_conf(facts)
+    record = facts.corosync_conf
     if record is None:
         return ()
     wanted = flatten_conf(record.conf)
@@ -104,7 +104,7 @@ def drift_rows(facts: ClusterFacts) -> tuple[DriftRow, ...]:
     return tuple(DriftRow(key, waits, tuple(nodes), *values) for (key, waits, *values), nodes in rows.items())
 
 
-def _node_drift(node: NodeFacts, wanted: Mapping[str, str]) -> Iterator[tuple[str, Waits, str | None, str | None]]:
+def _node_drift(node: ClusterNode, wanted: Mapping[str, str]) -> Iterator[tuple[str, Waits, str | None, str | None]]:
     file, cmap = node.conf_running_file.or_none, node.cmap.or_none
     if file is None:
         return

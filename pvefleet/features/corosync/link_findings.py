@@ -25,12 +25,10 @@ from pvefleet.core.findings.totem import (
 )
 from pvefleet.core.report import LinkRow, LinkState
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.corosync.change_checks import version_findings
 from pvefleet.features.corosync.conf_edit import syntax_findings
 from pvefleet.features.corosync.link_edit import VALID_LINKS, Addresses, link_addresses, link_numbers
-from pvefleet.model.membership import membership
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.links import link_rows
 
 _IP = IPv4Address | IPv6Address
@@ -64,10 +62,10 @@ class LinkFacts(AddressProbe):
     names: Mapping[str, str]
 
 
-def collect_link_facts(facts: ClusterFacts, probe: AddressProbe) -> LinkFacts:
+def collect_link_facts(facts: Cluster, probe: AddressProbe) -> LinkFacts:
     """Combine the probe results *probe* with the current link states."""
-    names = node_names(facts).inventory_names
-    rows = link_rows(facts, membership(facts))
+    names = facts.names.inventory_names
+    rows = link_rows(facts, facts.membership)
     return LinkFacts(probe.configured, probe.answered, probe.versions, rows, names)
 
 

@@ -9,14 +9,14 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.changes import LINK_CHANGE_WATCHDOG_ARMED, RECONNECTION_DISCARDS_CHANGES
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.contents import DATABASE
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.corosync.compare import compare_report
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import guest_list_of, owners_in
-from pvefleet.model.membership import membership
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.quorum.config_consistency import running_config_version
 from pvefleet.model.quorum.expected_votes import configured_votes
 from pvefleet.model.verdict import MET, Verdict, unmet
@@ -29,7 +29,7 @@ _AWAIT_RESET = (
 )
 
 
-def risk_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def risk_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the nodes that are about to reset, and the partitions that would lose changes or guests."""
     armed = cluster_health.armed_nodes(facts)
     for node in facts.responding_nodes:
@@ -50,10 +50,10 @@ def risk_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield RECONNECTION_DISCARDS_CHANGES.finding(side.nodes[0], message, evidence)
 
 
-def risks_are_accepted(facts: ClusterFacts, *, accepted: Collection[str]) -> Verdict:
+def risks_are_accepted(facts: Cluster, *, accepted: Collection[str]) -> Verdict:
     """Check that every copy of /etc/pve was read, and that all of :func:`risk_findings` are *accepted*."""
     for node in facts.responding_nodes:
-        if not node[DATABASE].is_read or not node.guests_owned.is_read:
+        if not node[DATABASE].is_read or not node.known_guests.is_read:
             return unmet(f"the copy of /etc/pve on {node.name} could not be read, and may have diverged")
     for finding in risk_findings(facts):
         if (key := f"{finding.code}:{finding.subject}") not in accepted:
@@ -61,14 +61,14 @@ def risks_are_accepted(facts: ClusterFacts, *, accepted: Collection[str]) -> Ver
     return MET
 
 
-def guests_run_on_their_owners(facts: ClusterFacts) -> Verdict:
+def guests_run_on_their_owners(facts: Cluster) -> Verdict:
     """Check that the prevailing /etc/pve assigns each running guest to its node. Otherwise, it could start twice."""
     sides = compare_report(facts).sides
     if len(sides) == 1:
         return MET
     owners = _owners(facts, sides[0].nodes[0]) if sides else None
     for node in facts.responding_nodes:
-        processes = node[GUESTS].processes.or_none
+        processes = node.guest_processes.or_none
         if processes is None or owners is None:
             return unmet(f"could not determine whether {node.name} runs a guest of another node")
         for vmid in sorted(processes.with_process):
@@ -80,7 +80,7 @@ def guests_run_on_their_owners(facts: ClusterFacts) -> Verdict:
     return MET
 
 
-def quorum_is_not_forced(facts: ClusterFacts) -> Verdict:
+def quorum_is_not_forced(facts: Cluster) -> Verdict:
     """Check that no minority can write to /etc/pve. A reload would also end its forced quorum."""
     for node in facts.responding_nodes:
         if not node.quorum.is_read or not node.pmxcfs.is_read:
@@ -92,15 +92,15 @@ def quorum_is_not_forced(facts: ClusterFacts) -> Verdict:
     return MET
 
 
-def _has_forced_quorum(facts: ClusterFacts, node: NodeFacts) -> bool:
+def _has_forced_quorum(facts: Cluster, node: ClusterNode) -> bool:
     status, votes = node.quorum.or_none, configured_votes(facts) or 0
     return bool(status and status.quorate and status.expected_votes < votes and 2 * status.total_votes <= votes)
 
 
-def forced_quorum_fix(facts: ClusterFacts) -> Fix:
+def forced_quorum_fix(facts: Cluster) -> Fix:
     """Return how to end a forced quorum, if that is all that keeps a new link from reconnecting the nodes."""
     forced = [node.name for node in facts.responding_nodes if _has_forced_quorum(facts, node)]
-    if not forced or len(membership(facts).partitions) < 2 or not cluster_health.all_nodes_responded(facts).met:
+    if not forced or len(facts.membership.partitions) < 2 or not cluster_health.all_nodes_responded(facts).met:
         return ()
     text = f"End the forced quorum, which leaves guests running, and then add the link. Run on {forced[0]}"
     reload = native_step(text, "corosync-cfgtool -R", node=forced[0])
@@ -110,7 +110,7 @@ def forced_quorum_fix(facts: ClusterFacts) -> Fix:
     return (reload,)
 
 
-def no_node_is_quorate(facts: ClusterFacts) -> Verdict:
+def no_node_is_quorate(facts: Cluster) -> Verdict:
     """Check that every node reports that it has no quorum to lose."""
     for node in facts.nodes:
         if not node.quorum.is_read:
@@ -120,7 +120,7 @@ def no_node_is_quorate(facts: ClusterFacts) -> Verdict:
     return MET
 
 
-def local_files_match(facts: ClusterFacts, *, digests: Collection[str], loaded: bool = False) -> Verdict:
+def local_files_match(facts: Cluster, *, digests: Collection[str], loaded: bool = False) -> Verdict:
     """Check that each node's own corosync.conf has one of the SHA-256 *digests*, and with *loaded*, is running."""
     for node in facts.nodes:
         file = node.conf_running_file.value
@@ -132,6 +132,6 @@ def local_files_match(facts: ClusterFacts, *, digests: Collection[str], loaded: 
     return MET
 
 
-def _owners(facts: ClusterFacts, node: str) -> dict[int, str] | None:
+def _owners(facts: Cluster, node: str) -> dict[int, str] | None:
     guests = guest_list_of(facts, node)
     return owners_in(guests.value) if guests.is_read else None

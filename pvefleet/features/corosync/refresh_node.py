@@ -23,7 +23,6 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.pve.ha import HA
@@ -34,6 +33,7 @@ from pvefleet.features.corosync.sources.fallback import FALLBACK
 from pvefleet.features.corosync.write_conf import digest
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum.timers import cluster_timers
 from pvefleet.model.quorum.totem import Timers
 from pvefleet.model.replicas.unreplicated import rejoin_refusals
@@ -60,7 +60,7 @@ sync /etc/corosync
 """
 
 
-def reference_conf(facts: ClusterFacts, *, node: str) -> ConfFile | None:
+def reference_conf(facts: Cluster, *, node: str) -> ConfFile | None:
     """Return the corosync.conf that all other quorate nodes have in both files and are running; None if they differ."""
     by_digest: dict[str, ConfFile] = {}
     for peer in facts.responding_nodes:
@@ -75,7 +75,7 @@ def reference_conf(facts: ClusterFacts, *, node: str) -> ConfFile | None:
     return next(iter(by_digest.values())) if len(by_digest) == 1 else None
 
 
-def reference_conf_unchanged(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
+def reference_conf_unchanged(facts: Cluster, *, node: str, digest: str) -> Verdict:
     """Check that the rest of the cluster is quorate and still runs the configuration with this SHA-256 *digest*."""
     reference = reference_conf(facts, node=node)
     if reference is None:
@@ -85,7 +85,7 @@ def reference_conf_unchanged(facts: ClusterFacts, *, node: str, digest: str) -> 
     )
 
 
-def has_local_conf(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
+def has_local_conf(facts: Cluster, *, node: str, digest: str) -> Verdict:
     """Check that /etc/corosync/corosync.conf on *node* has this SHA-256 *digest*."""
     node_facts = facts.find_node(node)
     copy = node_facts.conf_running_file.or_none if node_facts else None
@@ -96,7 +96,7 @@ def has_local_conf(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     return MET
 
 
-def has_rejoined(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
+def has_rejoined(facts: Cluster, *, node: str, digest: str) -> Verdict:
     """Check that every quorate node sees *node* as a member, and that *node* has and runs this configuration."""
     file = has_local_conf(facts, node=node, digest=digest)
     if not file.met:
@@ -121,7 +121,7 @@ def has_rejoined(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     return MET
 
 
-def _edited_peer_fix(facts: ClusterFacts, node: str) -> Fix:
+def _edited_peer_fix(facts: Cluster, node: str) -> Fix:
     """Return the fix for a quorate peer whose local file alone prevents a reference; empty if there is none."""
     for peer in facts.responding_nodes:
         record, local = peer.conf_cluster_file.or_none, peer.conf_running_file.or_none
@@ -164,7 +164,7 @@ class RefreshNode(Procedure[RefreshPremise]):
     def nothing_to_do_reason(self) -> str:
         return f"{self.node} is already a member and has the cluster's corosync.conf"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the refresh. The most important one is that the node was removed from the cluster."""
         yield from change_checks.leftover_findings(facts)
         node = self.node
@@ -193,7 +193,7 @@ class RefreshNode(Procedure[RefreshPremise]):
             )
             yield NODE_UP_TO_DATE.finding(node, message)
 
-    def premise(self, facts: ClusterFacts) -> RefreshPremise:
+    def premise(self, facts: Cluster) -> RefreshPremise:
         """Return the configuration of the other nodes."""
         reference, timers = reference_conf(facts, node=self.node), cluster_timers(facts)
         if reference is None or timers is None:

@@ -20,7 +20,6 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
@@ -29,7 +28,7 @@ from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.ha import disarm_steps
 from pvefleet.model import cluster_health
 from pvefleet.model.advice.votes import missing_votes_fix
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import qdevice, votes
 from pvefleet.model.quorum.timers import cluster_timers
 from pvefleet.model.quorum.totem import Timers
@@ -44,7 +43,7 @@ _MIN_STABLE_SECONDS = 3.0
 """Minimum number of seconds for which the cluster must stay healthy before the next node is restarted."""
 
 
-def restart_findings(facts: ClusterFacts, nodes: Sequence[str], *, disarming: bool) -> Iterator[Finding]:
+def restart_findings(facts: Cluster, nodes: Sequence[str], *, disarming: bool) -> Iterator[Finding]:
     """Yield the risks of restarting corosync on *nodes* in turn. *disarming* is true if HA is disarmed first."""
     if not disarming and not cluster_health.is_ha_disarmed(facts).met:
         armed = set(cluster_health.armed_nodes(facts))
@@ -60,7 +59,7 @@ def restart_findings(facts: ClusterFacts, nodes: Sequence[str], *, disarming: bo
         yield GUEST_MIGRATING.finding(name, reason)
 
 
-def migration_sources(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
+def migration_sources(facts: Cluster) -> Iterator[tuple[str, str]]:
     """Yield the name and a message for each node from which guests are migrating, or for which that is unknown.
 
     A migration ends by moving the guest's configuration, and /etc/pve is read-only for a few seconds on a node whose
@@ -79,22 +78,22 @@ def migration_sources(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
             yield node.name, f"{subject} being migrated from {node.name}"
 
 
-def no_guest_migrating(facts: ClusterFacts, *, accepted: Sequence[str]) -> Verdict:
+def no_guest_migrating(facts: Cluster, *, accepted: Sequence[str]) -> Verdict:
     """Check that no guest is being migrated, unless that risk is accepted for the source node."""
     return next(
         (unmet(reason) for name, reason in migration_sources(facts) if f"{GUEST_MIGRATING}:{name}" not in accepted), MET
     )
 
 
-def is_two_node_without_qdevice(facts: ClusterFacts) -> bool:
+def is_two_node_without_qdevice(facts: Cluster) -> bool:
     """Return whether the cluster has two nodes and no QDevice, so that neither is quorate without the other."""
-    members = membership(facts)
+    members = facts.membership
     return len(members.peers) == 2 and any(
         not votes.keeps_quorum_without(facts, node=peer.name).met for peer in members.peers if peer.listed
     )
 
 
-def quorum_allows_restart(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
+def quorum_allows_restart(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the other nodes keep quorum without *node*.
 
     A two-node cluster also passes if the loss of quorum is accepted and no watchdog is armed.
@@ -112,7 +111,7 @@ def quorum_allows_restart(facts: ClusterFacts, *, node: str, accepted: Sequence[
     return MET
 
 
-def watchdog_allows_restart(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
+def watchdog_allows_restart(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the watchdog of *node* is released, or that HA is disarmed on all nodes.
 
     An armed watchdog also passes if that risk is accepted and at least two links are connected.
@@ -164,14 +163,14 @@ class RestartCorosync(Procedure[RestartPremise]):
     def detailed_summary(self, premise: RestartPremise) -> str:
         return f"restart corosync on {named(premise.order, 'node')}"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the risks of the restart. All other preconditions are gates."""
         nodes = votes.corosync_restart_order(facts, self.nodes)
         yield from restart_findings(facts, nodes, disarming=self.disarm_ha)
         if self.disarm_ha:
             yield from disarm_steps.disarm_findings(facts)
 
-    def premise(self, facts: ClusterFacts) -> RestartPremise:
+    def premise(self, facts: Cluster) -> RestartPremise:
         """Return the order of the nodes, the start time of each corosync, and the timers."""
         read = cluster_health.all_nodes_responded(facts)
         if not read.met:
@@ -191,7 +190,7 @@ class RestartCorosync(Procedure[RestartPremise]):
         device = qdevice.is_qdevice_voting(facts).met
         return RestartPremise(order, started, tuple(name for name in order if name in armed), timers, device, disarms)
 
-    def impact(self, premise: RestartPremise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: RestartPremise, facts: Cluster) -> tuple[str, ...]:
         """Return where /etc/pve is temporarily read-only, and which nodes could self-fence."""
         where = (
             "on both nodes during each restart"

@@ -20,7 +20,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.steps import ActionStep, Remedy
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, SETTINGS
@@ -32,8 +31,7 @@ from pvefleet.features.corosync.totem_keys import lookup_setting, parse_settings
 from pvefleet.features.corosync.totem_plan import UNCHANGED, TotemPlan, links_follow_late, plan_totem
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.model import cluster_health
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum.timers import are_link_timers_current
 from pvefleet.model.quorum.totem import Applies
 
@@ -57,7 +55,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
     def summary(self) -> str:
         return f"set {' '.join(self.settings)} in corosync.conf"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the problems that corosync does not check for, and the settings that need a restart."""
         yield from change_checks.leftover_findings(facts)
         yield from change_checks.version_findings(facts.cluster or "cluster", change_checks.corosync_versions(facts))
@@ -65,7 +63,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
         if plan is not None:
             yield from plan.findings
 
-    def premise(self, facts: ClusterFacts) -> writing.ConfChangePremise:
+    def premise(self, facts: Cluster) -> writing.ConfChangePremise:
         """Return the new corosync.conf content."""
         plan = self._plan(facts)
         if plan is None:
@@ -80,7 +78,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
         late = links_follow_late(read(edit.revert), read(edit.text), len(premise.ids))
         yield Lane((*steps, _second_reload_step(premise, edit.version)) if late else steps)
 
-    def plan_details(self, premise: writing.ConfChangePremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: writing.ConfChangePremise | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(diff=tuple(line for edit in premise.edits for line in edit.diff) if premise else ())
 
     def advice(self, outcome: Outcome[writing.ConfChangePremise]) -> Iterator[NextStep]:
@@ -101,15 +99,15 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
             if lookup_setting(setting.partition("=")[0].strip())[0].applies is Applies.RESTART
         ]
 
-    def _plan(self, facts: ClusterFacts) -> TotemPlan | None:
-        record, members = newest_corosync_conf(facts), membership(facts)
+    def _plan(self, facts: Cluster) -> TotemPlan | None:
+        record, members = facts.corosync_conf, facts.membership
         if record is None:
             return None
         return plan_totem(
             record.conf,
             parse_settings(self.settings),
             len(members.peers),
-            build_ha_model(facts).has_resources,
+            facts.ha.has_resources,
             version=next_version(writing.versions_seen(facts)),
             links_late=change_checks.needs_second_reload(change_checks.corosync_versions(facts)),
         )

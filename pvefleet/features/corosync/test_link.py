@@ -23,7 +23,6 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.features.corosync import change_checks
@@ -32,7 +31,7 @@ from pvefleet.features.corosync.sources.fallback import DROP_TABLE as _TABLE
 from pvefleet.features.corosync.sources.fallback import FALLBACK
 from pvefleet.features.ha import disarm_steps
 from pvefleet.model import cluster_health
-from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.links import link_rows
 from pvefleet.model.quorum import votes
 from pvefleet.model.quorum.timers import cluster_timers
@@ -64,16 +63,16 @@ true
 """
 
 
-def other_links_connected(facts: ClusterFacts, *, link: int) -> Verdict:
+def other_links_connected(facts: Cluster, *, link: int) -> Verdict:
     """Check that every link except *link* is connected between all nodes."""
-    record = newest_corosync_conf(facts)
+    record = facts.corosync_conf
     others = [number for number in link_numbers(record.conf) if number != link] if record else []
     return change_checks.links_are_connected(facts, links=others)
 
 
-def link_is_down_only_at(facts: ClusterFacts, *, link: int, node: str) -> Verdict:
+def link_is_down_only_at(facts: Cluster, *, link: int, node: str) -> Verdict:
     """Check that *link* is down between *node* and all other nodes, as seen from both ends, and up everywhere else."""
-    for row in link_rows(facts, membership(facts)):
+    for row in link_rows(facts, facts.membership):
         if row.link != link:
             continue
         wanted = LinkState.DOWN if node in (row.source, row.target) else LinkState.CONNECTED
@@ -82,7 +81,7 @@ def link_is_down_only_at(facts: ClusterFacts, *, link: int, node: str) -> Verdic
     return MET
 
 
-def block_rule_is_active(facts: ClusterFacts, *, node: str) -> Verdict:
+def block_rule_is_active(facts: Cluster, *, node: str) -> Verdict:
     """Check that the nftables table that drops the packets exists on *node*."""
     state = change_checks.rollback_states(facts).get(node)
     return (
@@ -92,7 +91,7 @@ def block_rule_is_active(facts: ClusterFacts, *, node: str) -> Verdict:
     )
 
 
-def block_rule_is_removed(facts: ClusterFacts, *, node: str) -> Verdict:
+def block_rule_is_removed(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* confirms that the nftables table that drops the packets is removed."""
     state = change_checks.rollback_states(facts).get(node)
     if state is None:
@@ -130,14 +129,14 @@ class TestLink(Procedure[LinkTestPremise]):
     def summary(self) -> str:
         return f"test failover by briefly blocking corosync link {self.link} on {self.node}"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the test. Raise UsageError if the node does not exist."""
         if self.node not in {node.name for node in facts.nodes}:
             raise UsageError(
                 f"{self.node} is not in the cluster" if self.node else "no node was given for the link test",
                 hint="pass --node with the cluster node on which to block the link",
             )
-        record = newest_corosync_conf(facts)
+        record = facts.corosync_conf
         if record is not None and self.link not in link_numbers(record.conf):
             yield NO_SUCH_LINK.finding(f"link{self.link}", f"corosync link {self.link} does not exist")
         others = other_links_connected(facts, link=self.link)
@@ -149,9 +148,9 @@ class TestLink(Procedure[LinkTestPremise]):
             armed = change_checks.watchdog_findings(facts, LINK_TEST_WATCHDOG_ARMED)
             yield from (finding for finding in armed if finding.subject == self.node)
 
-    def premise(self, facts: ClusterFacts) -> LinkTestPremise:
+    def premise(self, facts: Cluster) -> LinkTestPremise:
         """Return the timers and the link's port."""
-        timers, record = cluster_timers(facts), newest_corosync_conf(facts)
+        timers, record = cluster_timers(facts), facts.corosync_conf
         if timers is None or record is None:
             raise Refused("corosync.conf or the running corosync timers could not be read from any node")
         disarms = (

@@ -21,7 +21,6 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Remedy, Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.section import Reads
@@ -32,7 +31,7 @@ from pvefleet.features.corosync.sources.fallback import FALLBACK, FOLDER, UNIT
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.ha import disarm_steps
 from pvefleet.model import cluster_health
-from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import votes
 from pvefleet.model.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.model.quorum.totem import ConfEdit, Timers
@@ -79,9 +78,9 @@ class ConfChangePremise:
     without_quorum: bool = False
 
 
-def conf_change_premise(facts: ClusterFacts, edits: Sequence[ConfEdit], *, disarms: bool = False) -> ConfChangePremise:
+def conf_change_premise(facts: Cluster, edits: Sequence[ConfEdit], *, disarms: bool = False) -> ConfChangePremise:
     """Return the premise for writing *edits* in order."""
-    record, longest = newest_corosync_conf(facts), cluster_timers(facts)
+    record, longest = facts.corosync_conf, cluster_timers(facts)
     if record is None or longest is None:
         raise Refused("corosync.conf or the running corosync timers could not be read from any node")
     if not edits:
@@ -90,12 +89,12 @@ def conf_change_premise(facts: ClusterFacts, edits: Sequence[ConfEdit], *, disar
         longest = max_timers(longest, derive_timeouts(configured_timers(read(edit.text))))
     # The CRM master is last in this order, so that it is disturbed least.
     editor = votes.corosync_restart_order(facts, ())[0]
-    ids = tuple(peer.nodeid for peer in membership(facts).peers)
+    ids = tuple(peer.nodeid for peer in facts.membership.peers)
     names = tuple(node.name for node in facts.nodes)
     return ConfChangePremise(editor, names, ids, record.digest, tuple(edits), longest, disarms)
 
 
-def versions_seen(facts: ClusterFacts) -> tuple[int, ...]:
+def versions_seen(facts: Cluster) -> tuple[int, ...]:
     """Return every config_version that any node has in a file or at runtime."""
     versions = []
     for node in facts.responding_nodes:
@@ -384,14 +383,14 @@ def reload_command(node: str) -> Command:
     return Command(node, ("corosync-cfgtool", "-R"), _RELOAD_TIMEOUT)
 
 
-def _reload_was_missed(facts: ClusterFacts, *, version: int) -> Verdict:
+def _reload_was_missed(facts: Cluster, *, version: int) -> Verdict:
     """Check that a node is seen to run a configuration older than *version*."""
     running = (node.cmap.value.int("totem.config_version") for node in facts.responding_nodes if node.cmap.or_none)
     missed = any(running_version is not None and running_version < version for running_version in running)
     return MET if missed else unmet(f"no node reports a corosync config version older than {version}")
 
 
-def _current_links_connected(facts: ClusterFacts) -> Verdict:
+def _current_links_connected(facts: Cluster) -> Verdict:
     """Check that all links of the current configuration are connected, whether that is the old or the new one."""
-    record = newest_corosync_conf(facts)
+    record = facts.corosync_conf
     return change_checks.links_are_connected(facts, links=link_numbers(record.conf) if record else ())

@@ -26,13 +26,13 @@ from pvefleet.engine.run_advice import find_causes
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.state_machine import Phase, Stopped
 from pvefleet.engine.timeline import unix_time
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.features.changes.differences import node_states
 from pvefleet.features.changes.probes import Probe, probes, suspect_lines
 from pvefleet.features.changes.sources.section import CHANGES
 from pvefleet.features.changes.suspects import suspects
 from pvefleet.features.diagnosis.failing_objects import failing_object, native_output, reads_for, step_nodes
+from pvefleet.model.cluster import Cluster
 
 _LOG = logging.getLogger(__name__)
 _MAX_EXAMINED = 3
@@ -43,7 +43,7 @@ _WRITE_TIMEOUT = 5.0
 _JOURNAL_MARGIN = 3
 
 
-def journal_failures(scheduler: Scheduler, stops: Sequence[Stopped], observe: Callable[[Reads], ClusterFacts]) -> None:
+def journal_failures(scheduler: Scheduler, stops: Sequence[Stopped], observe: Callable[[Reads], Cluster]) -> None:
     """Add the evidence about the first failed steps to the journal. What cannot be read or written is left out."""
     stuck = [stop for stop in stops if stop.phase is Phase.STUCK]
     collector = _Collector(scheduler, stuck, observe)
@@ -78,7 +78,7 @@ class _Collector:
 
     scheduler: Scheduler
     stuck: Sequence[Stopped]
-    observe: Callable[[Reads], ClusterFacts]
+    observe: Callable[[Reads], Cluster]
 
     @cached_property
     def _unreachable(self) -> frozenset[str]:

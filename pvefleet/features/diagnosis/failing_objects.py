@@ -11,11 +11,11 @@ from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.engine.commands import Command
 from pvefleet.engine.repeated_failures import is_same_error
 from pvefleet.engine.steps import ActionStep, Step, commands_of
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.detached_tasks import task_on
 
 _UNIT = re.compile(r"\bsystemctl (?:-\S+ )*(?:(?:try-)?(?:reload-or-)?(?:re)?start|reload|stop) (?:-\S+ )*([\w@.-]+)")
@@ -31,12 +31,12 @@ def reads_for(step: Step) -> Reads:
     return frozenset({*tasks, *((GUEST_CONFIGS, GUEST_TASKS) if _vmids(step) else ())})
 
 
-def native_output(facts: ClusterFacts, step: Step) -> tuple[str, ...]:
+def native_output(facts: Cluster, step: Step) -> tuple[str, ...]:
     """Return the end of the output of the step's first failed task."""
     return next(filter(None, (_output(facts, command) for command in commands_of(step))), ())
 
 
-def _output(facts: ClusterFacts, command: Command) -> tuple[str, ...]:
+def _output(facts: Cluster, command: Command) -> tuple[str, ...]:
     task = task_on(facts, node=command.node, task=command.queued.name) if command.queued else None
     return task.last_lines if task else ()
 
@@ -50,7 +50,7 @@ def step_nodes(step: Step, reason: str, names: Collection[str]) -> tuple[str, ..
     return tuple(named or own)
 
 
-def failing_object(facts: ClusterFacts, step: Step, reason: str) -> tuple[Failure, tuple[GuestTask, ...]]:
+def failing_object(facts: Cluster, step: Step, reason: str) -> tuple[Failure, tuple[GuestTask, ...]]:
     """Return what has failed. For a guest, also return its latest tasks that ended with this error, oldest first."""
     names = [node.name for node in facts.nodes]
     errors = (reason, *native_output(facts, step))
@@ -77,7 +77,7 @@ def _vmids(step: Step) -> list[int]:
     return list(dict.fromkeys((*(target.vmid for target in step.targets), *diagnosed)))
 
 
-def _failed_guest(facts: ClusterFacts, step: Step, reason: str) -> tuple[str, ConfigFile] | None:
+def _failed_guest(facts: Cluster, step: Step, reason: str) -> tuple[str, ConfigFile] | None:
     """Return the node and the configuration of the step's only guest, or of its first failed guest."""
     vmids = _vmids(step)
     if len(vmids) > 1:
@@ -97,7 +97,7 @@ def _uses(config: ConfigFile) -> tuple[str, ...]:
     return tuple(dict.fromkeys(match[1] or match[2] for value in values if (match := _DEPENDENCY.search(value))))
 
 
-def _tasks_with_error(facts: ClusterFacts, node: str, vmid: int, errors: Sequence[str]) -> tuple[GuestTask, ...]:
+def _tasks_with_error(facts: Cluster, node: str, vmid: int, errors: Sequence[str]) -> tuple[GuestTask, ...]:
     listing = facts.node(node)[GUEST_TASKS].or_none
     tasks = [task for task in (listing.tasks if listing else ()) if task.vmid == vmid and task.ended_at is not None]
     last = tasks[-1] if tasks else None

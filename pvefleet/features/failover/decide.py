@@ -7,9 +7,7 @@ from dataclasses import dataclass, replace
 
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
-from parsers.storage_cfg import Storage
 from pvefleet.core.findings.failover import HA_NOT_RECOVERING
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.failover.decision import Decision, NotMoved, Risk
 from pvefleet.features.failover.placement import PlacementTerms, place_guests
@@ -30,14 +28,13 @@ from pvefleet.features.guests.replicas.guest_age import known_since
 from pvefleet.features.guests.replicas.jobs import quorate_jobs, quorate_view
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.last_write import LastWriteBounds, last_write_bounds
 from pvefleet.model.guests.guest import Guest, GuestInventory
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import HaModel, build_ha_model, ha_model_for_forecast
-from pvefleet.model.membership import membership, newest_corosync_conf, quorate_nodes
+from pvefleet.model.ha.state import HaModel, ha_model_for_forecast
 from pvefleet.model.quorum.departure import left_membership_at
 from pvefleet.model.quorum.timers import configured_timers, derive_timeouts
-from pvefleet.model.replicas.jobs import effective_target, replication_view, storages_by_id
+from pvefleet.model.replicas.jobs import effective_target
 
 _NOT_RECOVERED = {
     "error": "the HA resource is in the error state, so HA does not recover it",
@@ -70,7 +67,7 @@ class FailoverOptions:
 
 
 def decide_failover(
-    facts: ClusterFacts,
+    facts: Cluster,
     options: FailoverOptions,
     accepted: frozenset[str] = frozenset(),
     *,
@@ -82,13 +79,13 @@ def decide_failover(
     *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *hypothetical*, the node is
     only assumed to fail right now, and EVIDENCE is not needed. The *unavailable* nodes are assumed to be gone too.
     """
-    inventory = guest_inventory(facts)
+    inventory = facts.guest_inventory
     chosen = (
         None
         if options.guests == ALL_GUESTS
         else frozenset(select(parse(options.guests), selector_scope(facts, inventory)).vmids)
     )
-    storages = cluster_storages(facts)
+    storages = facts.storages_for_change.or_none
     ha = ha_model_for_forecast(facts)
     untouchable = _unmovable_guests(facts, inventory, options.lost)
     movable: list[Needs] = []
@@ -108,7 +105,7 @@ def decide_failover(
         wanted = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
         may_be_held = guest.vmid in held.value if held.is_read else not hypothetical
         is_wanted = is_wanted_running(options.start, wanted, states.get(guest.vmid), may_be_held=may_be_held)
-        if is_wanted and not (wanted.onboot or guest.vmid in states or guest.ha_managed):
+        if is_wanted and not (wanted.onboot or guest.vmid in states or guest.ha_managed.is_yes):
             assumed.add(guest.vmid)
         wanted = replace(wanted, onboot=is_wanted)
         why, risk = why_left_to_ha(guest, ha)
@@ -144,29 +141,29 @@ def decide_failover(
     return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda guest: guest.vmid)), placed.doubts)
 
 
-def decide_default_failover(facts: ClusterFacts, node: str, unavailable: frozenset[str] = frozenset()) -> Decision:
+def decide_default_failover(facts: Cluster, node: str, unavailable: frozenset[str] = frozenset()) -> Decision:
     """Return what ``guest.failover`` without options would do if *node* and the *unavailable* nodes failed now."""
     options = FailoverOptions(node, start=DEFAULT_START)
     return decide_failover(facts, options, hypothetical=True, unavailable=unavailable)
 
 
-def last_possible_write(facts: ClusterFacts, options: FailoverOptions) -> int:
+def last_possible_write(facts: Cluster, options: FailoverOptions) -> int:
     """Return the latest time at which the failed node's guests may have written, by that node's clock."""
-    return _last_write_bounds(facts, build_ha_model(facts), options).latest
+    return _last_write_bounds(facts, facts.ha, options).latest
 
 
-def _last_write_bounds(facts: ClusterFacts, ha: HaModel, options: FailoverOptions) -> LastWriteBounds:
+def _last_write_bounds(facts: Cluster, ha: HaModel, options: FailoverOptions) -> LastWriteBounds:
     missed = left_membership_at(facts, options.lost) or 0
     # The seconds that the other nodes may have needed to notice the failure. Busy nodes take twice as long.
-    record = newest_corosync_conf(facts)
+    record = facts.corosync_conf
     notice = 2 * derive_timeouts(configured_timers(record.conf)).cut_shows if record else _UNKNOWN_NOTICE
     return last_write_bounds(ha, options.lost, missed=missed, now=cluster_time(facts), died=options.died, notice=notice)
 
 
-def candidate_nodes(facts: ClusterFacts, options: FailoverOptions) -> tuple[TargetNode, ...]:
+def candidate_nodes(facts: Cluster, options: FailoverOptions) -> tuple[TargetNode, ...]:
     """Return the remaining quorate nodes in hosts.toml order, including those that ``--to`` rules out."""
     # The drill on a saved configuration assumes that every other node is online.
-    nodes = membership(facts).peers if facts.is_config_only else quorate_nodes(facts)
+    nodes = facts.membership.peers if facts.is_config_only else facts.quorate_nodes
     found = tuple(target_node(facts, node.name) for node in nodes if node.name != options.lost)
     view = quorate_view(facts)
     jobs = [(effective_target(view, job), job) for job in view.jobs] if view else []
@@ -181,24 +178,12 @@ def candidate_nodes(facts: ClusterFacts, options: FailoverOptions) -> tuple[Targ
     return found
 
 
-def cluster_time(facts: ClusterFacts) -> float:
+def cluster_time(facts: Cluster) -> float:
     """Return the Unix time of a quorate node, or 0 if none was read."""
-    return next((node[REPLICATION].clock for node in quorate_nodes(facts) if node.has(REPLICATION)), 0.0)
+    return next((node[REPLICATION].clock for node in facts.quorate_nodes if node.has(REPLICATION)), 0.0)
 
 
-def cluster_storages(facts: ClusterFacts) -> Mapping[str, Storage] | None:
-    """Return the cluster's storages by name, or None if no node of the main partition reported them."""
-    if facts.is_config_only:
-        return replication_view(facts).storages.or_none
-    main = membership(facts).main
-    for node in facts.responding_nodes:
-        found = node[REPLICATION].storages.or_none
-        if found is not None and main and node.name in main.viewers:
-            return storages_by_id(facts, found)
-    return None
-
-
-def _unmovable_guests(facts: ClusterFacts, inventory: GuestInventory, lost: str) -> Mapping[int, str]:
+def _unmovable_guests(facts: Cluster, inventory: GuestInventory, lost: str) -> Mapping[int, str]:
     """Return, by VMID, why a guest must not be moved under any circumstances."""
     found = {
         vmid: f"the guest is already running on {name}" for vmid, name in inventory.running_unowned if name != lost

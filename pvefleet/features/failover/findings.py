@@ -33,14 +33,13 @@ from pvefleet.core.findings.guests import RUNS_WITHOUT_CONF
 from pvefleet.core.formatting import count
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decide import FailoverOptions, cluster_time, decide_failover
 from pvefleet.features.failover.decision import Decision, Rejected, Relocated
 from pvefleet.features.guests.placement.fit import doubt_findings
 from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
-from pvefleet.model.membership import Membership, membership, quorate_nodes, unresponsive_members
-from pvefleet.model.names import node_names
+from pvefleet.model.membership import Membership, unresponsive_members
 from pvefleet.model.nodes.references import REPLICATION_CFG, find_node_references, is_ssh_key_of
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum.departure import left_membership_at
@@ -75,12 +74,12 @@ PER_GUEST_CODES = frozenset(
 )
 
 
-def failover_findings(facts: ClusterFacts, options: FailoverOptions) -> Iterator[Finding]:
+def failover_findings(facts: Cluster, options: FailoverOptions) -> Iterator[Finding]:
     """Yield the blockers (the node may be running, no quorum, nodes disagree) and the risks of single guests.
 
     The risks are calculated as if none were accepted, so that an accepted risk does not disappear from the findings.
     """
-    members, name = membership(facts), options.lost
+    members, name = facts.membership, options.lost
     main = members.main
     seen_by = members.seen_by(name)
     if seen_by or any(node.name == name for node in facts.responding_nodes):
@@ -135,9 +134,9 @@ def failover_findings(facts: ClusterFacts, options: FailoverOptions) -> Iterator
     yield from _mentions(facts, name)
 
 
-def is_futile(facts: ClusterFacts, options: FailoverOptions) -> bool:
+def is_futile(facts: Cluster, options: FailoverOptions) -> bool:
     """Check that the node has guests, but that none could be moved even if it were confirmed down."""
-    if not quorate_nodes(facts) or not unanimous_owners(facts).is_read:
+    if not facts.quorate_nodes or not unanimous_owners(facts).is_read:
         return False
     decision = decide_failover(facts, options)
     return bool(decision.staying) and not (decision.going or any(guest.risks for guest in decision.staying))
@@ -147,7 +146,7 @@ def _sides(members: Membership) -> str:
     return " and ".join("+".join(partition.viewers) for partition in members.partitions)
 
 
-def _blocked_after_ha_release(facts: ClusterFacts, options: FailoverOptions, decision: Decision) -> Decision:
+def _blocked_after_ha_release(facts: Cluster, options: FailoverOptions, decision: Decision) -> Decision:
     """Return the guests that HA does not recover and that another reason would block after their release from HA."""
     held = {guest.vmid for guest in decision.staying if any(risk.code == HA_NOT_RECOVERING for risk in guest.risks)}
     if not held:
@@ -156,7 +155,7 @@ def _blocked_after_ha_release(facts: ClusterFacts, options: FailoverOptions, dec
     return Decision((), tuple(guest for guest in taken.staying if guest.vmid in held), taken.doubts)
 
 
-def _isolation_findings(facts: ClusterFacts, options: FailoverOptions, decision: Decision) -> Iterator[Finding]:
+def _isolation_findings(facts: Cluster, options: FailoverOptions, decision: Decision) -> Iterator[Finding]:
     """Yield a finding that the node may have been isolated but running, unless ``--died`` was passed."""
     since = left_membership_at(facts, options.lost)
     if options.died is None and since is not None and any(guest.moment is not None for guest in decision.going):
@@ -178,10 +177,10 @@ def _replica_age_findings(decision: Decision, lost: str) -> Iterator[Finding]:
         )
 
 
-def _mentions(facts: ClusterFacts, lost: str) -> Iterator[Finding]:
+def _mentions(facts: Cluster, lost: str) -> Iterator[Finding]:
     """Yield the references to the node that do not move with a guest: backup jobs, storages and HA rules."""
-    pve_name = node_names(facts).in_cluster(lost)
-    found = find_node_references(facts, pve_name, [node.name for node in quorate_nodes(facts)])
+    pve_name = facts.names.in_cluster(lost)
+    found = find_node_references(facts, pve_name, [node.name for node in facts.quorate_nodes])
     lines = [
         f"/etc/pve/{line.file}, {line.section or 'top level'}: {line.text}"
         for line in found
@@ -193,7 +192,7 @@ def _mentions(facts: ClusterFacts, lost: str) -> Iterator[Finding]:
         )
 
 
-def guest_moves(facts: ClusterFacts, decision: Decision, lost: str) -> tuple[GuestMove, ...]:
+def guest_moves(facts: Cluster, decision: Decision, lost: str) -> tuple[GuestMove, ...]:
     """Return the plan's row for each guest, beginning with the moved guests in their startup order."""
     now = cluster_time(facts)
     staying = (

@@ -5,21 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decide import decide_default_failover
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.placement.fit import Doubt, Need
 from pvefleet.features.guests.placement.node_fit import can_start, needs_of
 from pvefleet.features.guests.placement.target_node import target_node
 from pvefleet.features.ha.manual_moves import ManualMove
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guests_by_vmid
 
 
-def forecast_failover(facts: ClusterFacts, node: str, unavailable: frozenset[str]) -> Iterator[ManualMove]:
+def forecast_failover(facts: Cluster, node: str, unavailable: frozenset[str]) -> Iterator[ManualMove]:
     """Yield the result of ``guest.failover`` for each guest of *node*, without the *unavailable* nodes as targets."""
     decision = decide_default_failover(facts, node, unavailable)
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     for moved in decision.going:
         action = f"fail over to {moved.target} with {PROGRAM} guest.failover {node}"
         action += "" if moved.start else ", then start the guest"
@@ -33,12 +32,12 @@ def forecast_failover(facts: ClusterFacts, node: str, unavailable: frozenset[str
             yield ManualMove(left.vmid, "", (left.why, *left.further_reasons), doubts)
 
 
-def later_start_obstacles(facts: ClusterFacts, guest: Guest, moved: Relocated) -> tuple[str, ...]:
+def later_start_obstacles(facts: Cluster, guest: Guest, moved: Relocated) -> tuple[str, ...]:
     """Check the devices and files of a guest that the failover leaves stopped, and therefore does not check."""
     return () if moved.start else start_obstacles(facts, guest, (moved.target,))
 
 
-def start_obstacles(facts: ClusterFacts, guest: Guest, nodes: Iterable[str], *ignored: Need) -> tuple[str, ...]:
+def start_obstacles(facts: Cluster, guest: Guest, nodes: Iterable[str], *ignored: Need) -> tuple[str, ...]:
     """Return why the guest would not start on the best of *nodes*. A recovery ejects missing ISO images itself."""
     needs = needs_of(facts, guest)
     if isinstance(needs, Doubt):

@@ -9,18 +9,18 @@ from pvefleet.core.formatting import selector_for, span
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.backups import BACKUPS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.failover.decide import FailoverOptions
 from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, known_states
 from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.cluster import Cluster
 
 READS = frozenset({BACKUPS, BLACK_BOX, HA})
 """A listing can take minutes, so it is read only after the other guests have started, or if none can be moved."""
 
 
-def restore_advice(facts: ClusterFacts, options: FailoverOptions, vmids: Sequence[int]) -> Iterator[NextStep]:
+def restore_advice(facts: Cluster, options: FailoverOptions, vmids: Sequence[int]) -> Iterator[NextStep]:
     """Yield which of the guests have a backup, and last the command that restores those."""
     if not (vmids and facts.responding_nodes and all(BACKUPS in node.sections for node in facts.responding_nodes)):
         return
@@ -44,7 +44,7 @@ def restore_advice(facts: ClusterFacts, options: FailoverOptions, vmids: Sequenc
     yield suggest(first)
 
 
-def _restore_commands(facts: ClusterFacts, options: FailoverOptions, vmids: Sequence[int]) -> list[TaskCall]:
+def _restore_commands(facts: Cluster, options: FailoverOptions, vmids: Sequence[int]) -> list[TaskCall]:
     """Return the restores that start the same guests as the failover would have. The most urgent is the last."""
     if options.start is StartPolicy.WAS_RUNNING:
         states = known_states(facts, options.lost)

@@ -15,7 +15,6 @@ from pvefleet.engine import attempts
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.engine.targets import Access, Target
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.storage.zfs import ZFS
@@ -35,8 +34,7 @@ from pvefleet.features.guests.steps.pending_imports import imports_into
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.replication.steps import STEP_TIMEOUT
 from pvefleet.model import cluster_health
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target
 from pvefleet.model.replicas.target_only import Pool, pool_of
 from pvefleet.model.runs import detached_tasks as detached
@@ -87,7 +85,7 @@ def promise_of(guest: Relocated) -> GuestPromise:
 
 
 def plan_replica_recovery(
-    facts: ClusterFacts,
+    facts: Cluster,
     view: ReplicationView,
     guest: tuple[Needs, str],
     target: TargetNode,
@@ -115,7 +113,7 @@ def plan_replica_recovery(
             return f"{name} has a newer replica; use --to {name}"
     if copy.modified_datasets and copy.newer_datasets:
         file = f"{CONFIG_DIRECTORIES[wanted.type]}/{wanted.vmid}.conf"
-        names = node_names(facts).cluster_names
+        names = facts.names.cluster_names
         datasets = " ".join(disk.dataset for disk in wanted.disks)
         return (
             f"the disks on {target.name} have data that is newer than their last common snapshot; if the guest last "
@@ -124,7 +122,7 @@ def plan_replica_recovery(
             f"this command; first review the data on {target.name}: zfs list -r -t all -o name,written {datasets}"
         )
     is_job_target = any(effective_target(view, job) == target.name for job in own_jobs)
-    job_ids, since = [job.id for job in own_jobs], known_since(facts, guests_by_vmid(facts)[wanted.vmid])
+    job_ids, since = [job.id for job in own_jobs], known_since(facts, facts.guests_by_vmid[wanted.vmid])
     doubt = identity_doubt(wanted, copy, target.name, is_job_target=is_job_target, jobs=job_ids, known_since=since)
     going = Relocated(
         vmid=wanted.vmid,
@@ -148,7 +146,7 @@ def plan_replica_recovery(
     return ReplicaRecovery(with_rollback_after_import(facts, going), source, jobs.stopped, jobs.held, importing)
 
 
-def disks_are_missing(facts: ClusterFacts, *, node: str, disks: tuple[str, ...]) -> Verdict:
+def disks_are_missing(facts: Cluster, *, node: str, disks: tuple[str, ...]) -> Verdict:
     """Check that at least one of these disks is known to be missing on *node*."""
     pool = pool_of(facts, node)
     if pool is None:
@@ -160,7 +158,7 @@ def disks_are_missing(facts: ClusterFacts, *, node: str, disks: tuple[str, ...])
     )
 
 
-def replica_is_intact(facts: ClusterFacts, *, guest: Relocated) -> Verdict:
+def replica_is_intact(facts: Cluster, *, guest: Relocated) -> Verdict:
     """Check that the guest's target node still has the planned replica."""
     pool = pool_of(facts, guest.target)
     if pool is None:

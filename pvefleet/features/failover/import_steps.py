@@ -11,7 +11,6 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.pending_imports import PendingImport, Role
 from pvefleet.facts.runs.detached import TASKS
@@ -21,15 +20,15 @@ from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.steps import pending_imports
 from pvefleet.features.guests.steps.import_commands import end_imports_command
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
-from pvefleet.model.membership import quorate_nodes
 from pvefleet.model.replicas.target_only import pool_of
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _TIMEOUT = 30.0
 
 
-def with_rollback_after_import(facts: ClusterFacts, guest: Relocated) -> Relocated:
+def with_rollback_after_import(facts: Cluster, guest: Relocated) -> Relocated:
     """Plan a rollback of the disks if an import is pending, because the import can still change their snapshots.
 
     A disk that may have changed files is left out: discarding them needs the operator's consent.
@@ -70,7 +69,7 @@ def end_imports_step(
 
 
 def stale_imports_ended(
-    facts: ClusterFacts, *, node: str, vmids: Collection[int], arriving: Sequence[Relocated], since: int, source: str
+    facts: Cluster, *, node: str, vmids: Collection[int], arriving: Sequence[Relocated], since: int, source: str
 ) -> Verdict:
     """Check that *node* has no stale import of these guests, and no ``zfs`` process on the disks of *arriving* guests.
 
@@ -82,7 +81,7 @@ def stale_imports_ended(
         return unmet(pending_imports.describe_unread(node)) if arriving else MET
     disks = {disk for guest in arriving for disk in guest.disks}
     owners = unanimous_owners(facts).or_else({})
-    senders = {member.name for member in quorate_nodes(facts)} - {node, source}
+    senders = {member.name for member in facts.quorate_nodes} - {node, source}
 
     def is_stale(process: PendingImport) -> bool:
         began = replication_time_of(process.snapshot)

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.replicas.jobs import quorate_view
 from pvefleet.features.guests.replicas.state import replication_time_of
-from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.replicas.target_only import Pool, pool_of, target_only_data_in_pools
@@ -29,13 +28,13 @@ class JobsToDisable:
     held: tuple[str, ...]
 
 
-def jobs_to_disable(facts: ClusterFacts, going: Sequence[Relocated]) -> JobsToDisable:
+def jobs_to_disable(facts: Cluster, going: Sequence[Relocated]) -> JobsToDisable:
     """Return which replication jobs of the moving guests must be disabled, and for how long."""
     by_vmid = {guest.vmid: guest for guest in going}
     view = quorate_view(facts)
     if view is None:
         return JobsToDisable((), ())
-    pools = {node.name: pool_of(facts, node.name) for node in quorate_nodes(facts)}
+    pools = {node.name: pool_of(facts, node.name) for node in facts.quorate_nodes}
     newest = {name: _newest(pool) for name, pool in pools.items() if pool}
     stopped, held = [], []
     for job in view.jobs:
@@ -75,12 +74,12 @@ def _newest(pool: Pool) -> dict[int, int]:
     return latest
 
 
-def is_quorum_forced(facts: ClusterFacts) -> bool:
+def is_quorum_forced(facts: Cluster) -> bool:
     """Return whether /etc/pve is writable without a majority: with lowered expected votes, or in local mode.
 
     In local mode, pmxcfs reports no cluster.
     """
-    if any(node.members.or_none and node.members.value.cluster is None for node in quorate_nodes(facts)):
+    if any(node.members.or_none and node.members.value.cluster is None for node in facts.quorate_nodes):
         return True
     seen, configured = expected.main_quorum_status(facts), expected.configured_votes(facts)
     return seen is not None and configured is not None and seen.expected_votes < configured

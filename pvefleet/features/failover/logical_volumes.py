@@ -7,12 +7,12 @@ from itertools import count
 
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.naming import base_name
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 
-def listed_names(facts: ClusterFacts, node: str, storage: str) -> frozenset[str] | None:
+def listed_names(facts: Cluster, node: str, storage: str) -> frozenset[str] | None:
     """Return the names of the volumes on a local storage of *node*, or None if the storage was not listed."""
     seen = facts.node(node)[LOCAL_VOLUMES].or_else({}).get(storage)
     return seen.or_none if seen else None
@@ -31,7 +31,7 @@ def new_paths(disk: str, storage: Storage, existing: Collection[str]) -> dict[st
 
 
 def check_paths(
-    facts: ClusterFacts, node: str, *, present: Iterable[tuple[str, str]] = (), absent: Iterable[tuple[str, str]] = ()
+    facts: Cluster, node: str, *, present: Iterable[tuple[str, str]] = (), absent: Iterable[tuple[str, str]] = ()
 ) -> Verdict:
     """Check which logical volumes exist on *node*. Each is given as its storage and its path."""
     for should_exist, volumes in ((True, present), (False, absent)):

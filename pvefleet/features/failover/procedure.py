@@ -27,7 +27,6 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import Revert, Step
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -67,9 +66,7 @@ from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.features.guests.steps.pending_imports import unread_import_findings
 from pvefleet.features.ha import release_guests
 from pvefleet.features.ha.release_guests import ResourceInError
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import quorate_nodes
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.quorum import departure
 from pvefleet.model.runs.storage import prefer_writable
@@ -180,10 +177,10 @@ class Failover(Procedure[Premise]):
         text, *others = (f"{self.node_confirmation}, {loss}" for loss in losses)
         return Confirmation(text, tuple(others))
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Return which guests run afterwards, which stay down, and the worst-case data loss."""
         going, not_moved = premise.going, set(premise.staying)
-        staying = (guest for guest in guest_inventory(facts).guests if guest.vmid in not_moved)
+        staying = (guest for guest in facts.guests if guest.vmid in not_moved)
         return (
             *impact_line("started on another node", (guest for guest in going if guest.start)),
             *start_notes(
@@ -194,22 +191,22 @@ class Failover(Procedure[Premise]):
             data_loss.failover_loss(going, last_possible_write(facts, self.wish)),
         )
 
-    def further_reads(self, facts: ClusterFacts) -> Reads:
+    def further_reads(self, facts: Cluster) -> Reads:
         needs_backups = failover_findings.is_futile(facts, self.wish) and self._decide(facts).without_replica
         return from_backup.READS if needs_backups else frozenset()
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from failover_findings.failover_findings(facts, self.wish)
         yield from waiting_target_findings(facts, self.wish.lost)
         if any(unread_import_findings(facts, {node.name for node in facts.nodes})):
             yield from unread_import_findings(facts, {guest.target for guest in self._decide(facts).going})
         yield from last_seen_findings(facts)
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(guests=failover_findings.guest_moves(facts, self._decide(facts), self.wish.lost))
 
-    def premise(self, facts: ClusterFacts) -> Premise:
-        members, since = quorate_nodes(facts), departure.left_membership_at(facts, self.wish.lost)
+    def premise(self, facts: Cluster) -> Premise:
+        members, since = facts.quorate_nodes, departure.left_membership_at(facts, self.wish.lost)
         if not members or since is None:
             raise Refused(f"no quorate node reports when {self.wish.lost} left the corosync membership")
         decision = self._decide(facts)
@@ -222,7 +219,7 @@ class Failover(Procedure[Premise]):
         jobs = failover_jobs.jobs_to_disable(facts, going)
         return Premise(
             through=prefer_writable(facts, [member.name for member in members])[0],
-            pve_names=node_names(facts).cluster_names,
+            pve_names=facts.names.cluster_names,
             since=since,
             going=going,
             staying=tuple(guest.vmid for guest in decision.staying),
@@ -278,7 +275,7 @@ class Failover(Procedure[Premise]):
         """Return whether the loss is a lower bound: the guest uses a replica, and its node may have kept running."""
         return guest.moment is not None and self.wish.died is None
 
-    def _decide(self, facts: ClusterFacts) -> Decision:
+    def _decide(self, facts: Cluster) -> Decision:
         return decide_failover(facts, self.wish, frozenset(self.accepted))
 
     def _steps(self, premise: Premise) -> Iterator[Step]:

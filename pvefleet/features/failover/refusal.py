@@ -5,15 +5,15 @@ from __future__ import annotations
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.write_checks import fix_for_rejected_writes
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decide import FailoverOptions
 from pvefleet.features.failover.decision import Decision
 from pvefleet.features.failover.from_backup import restore_advice
 from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.unreachable import vmids_recovered_by_ha
 
 
-def refusal_advice(facts: ClusterFacts, options: FailoverOptions, decision: Decision) -> Fix:
+def refusal_advice(facts: Cluster, options: FailoverOptions, decision: Decision) -> Fix:
     """Return the way forward for the guests that stay. The status would only advise the same failover again."""
     advice = tuple(restore_advice(facts, options, decision.without_replica)) or fix_for_rejected_writes(facts)
     staying = [guest.vmid for guest in decision.staying]

@@ -30,9 +30,7 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert, VerificationStep
 from pvefleet.engine.targets import Target
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
@@ -48,8 +46,8 @@ from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.replicas.jobs import ReplicationView, effective_target, has_no_zfs, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target, has_no_zfs
 from pvefleet.model.replicas.target_only import (
     Pool,
     describe_writes,
@@ -85,18 +83,18 @@ class SalvagedVolume:
     lvm_storage: str = ""
 
 
-def volumes_to_salvage(facts: ClusterFacts, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
+def volumes_to_salvage(facts: Cluster, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
     """Return all volumes on *node* of each guest with unreplicated data there. A guest's volumes belong together."""
     volumes = (*_replicated_volumes(facts, node, selector), *_volumes_of_restored_guests(facts, node, selector))
     return tuple({volume.dataset: volume for volume in volumes}.values())
 
 
-def _old_volumes(facts: ClusterFacts, node: str, selector: str) -> Iterator[OldVolumes]:
-    chosen = select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids
+def _old_volumes(facts: Cluster, node: str, selector: str) -> Iterator[OldVolumes]:
+    chosen = select(parse(selector), selector_scope(facts, facts.guest_inventory)).vmids
     return (old_volumes(facts, vmid, node) for vmid in sorted(chosen))
 
 
-def _volumes_of_restored_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[SalvagedVolume]:
+def _volumes_of_restored_guests(facts: Cluster, node: str, selector: str) -> Iterator[SalvagedVolume]:
     view, pool = quorate_view(facts), pool_of(facts, node)
     if view is None or not view.storages.is_read:
         return
@@ -113,11 +111,11 @@ def _volumes_of_restored_guests(facts: ClusterFacts, node: str, selector: str) -
                 yield _salvaged_volume(old.vmid, dataset, pool)
 
 
-def _replicated_volumes(facts: ClusterFacts, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
+def _replicated_volumes(facts: Cluster, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
     view, pool = quorate_view(facts), pool_of(facts, node)
     if view is None or pool is None or not view.storages.is_read:
         return ()
-    chosen = frozenset(select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids)
+    chosen = frozenset(select(parse(selector), selector_scope(facts, facts.guest_inventory)).vmids)
     pools = {member.name: pool_of(facts, member.name) for member in facts.responding_nodes}
     # The old disks remain even if their job has been deleted or names no source.
     leading = {job.guest: job.id for job in view.jobs if effective_target(view, job) == node}
@@ -169,16 +167,12 @@ def _salvaged_volume(vmid: int, dataset: str, pool: Pool) -> SalvagedVolume:
     return SalvagedVolume(vmid, dataset, aside, pool.datasets[dataset].reservation)
 
 
-def _unread(facts: ClusterFacts) -> str:
+def _unread(facts: Cluster) -> str:
     """Return a node that may have ZFS volumes but whose volumes were not read, or an empty string."""
-    for node in facts.nodes:
-        seen = (node[ZFS].datasets, node[ZFS].snapshots) if node.has(ZFS) else ()
-        if not seen or any(source.problem and source.kind is not ProblemKind.ABSENT for source in seen):
-            return node.name
-    return ""
+    return next((node.name for node in facts.nodes if node.has_unknown_replicas), "")
 
 
-def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
+def _require_sources(facts: Cluster, node: str, selector: str) -> None:
     """Refuse if a selected guest has volumes on *node* that cannot be compared with those on its owner."""
     view, pool = require_quorate_view(facts), pool_of(facts, node)
     if not view.storages.is_read or not view.guests.is_read:
@@ -187,7 +181,7 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
             f"cannot check {node} for unreplicated data: {missing} could not be read",
             hint=suggest(TaskCall("cluster.check")),
         )
-    chosen = frozenset(select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids)
+    chosen = frozenset(select(parse(selector), selector_scope(facts, facts.guest_inventory)).vmids)
     readable = {other.name for other in facts.responding_nodes if pool_of(facts, other.name)}
     for job in view.jobs if pool else ():
         owner = view.node_of(job.guest)
@@ -205,8 +199,8 @@ def _command(node: str, selector: str) -> TaskCall:
     return salvage_command(node).plus(*_guests_option(selector))
 
 
-def _disabled_jobs_to(facts: ClusterFacts, node: str, vmids: Collection[int]) -> list[str]:
-    jobs = (job_to(replication_view(facts), vmid, node) for vmid in sorted(vmids))
+def _disabled_jobs_to(facts: Cluster, node: str, vmids: Collection[int]) -> list[str]:
+    jobs = (job_to(facts.replication, vmid, node) for vmid in sorted(vmids))
     return [job.id for job in jobs if job and job.disabled]
 
 
@@ -252,13 +246,13 @@ def _where_to_find_datasets(node: str, volumes: Sequence[SalvagedVolume]) -> Ite
         )
 
 
-def _blocked_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[tuple[int, str]]:
+def _blocked_guests(facts: Cluster, node: str, selector: str) -> Iterator[tuple[int, str]]:
     """Yield the selected guests that may have unreplicated data on *node* but cannot be salvaged, with the reason."""
     view, pool = require_quorate_view(facts), pool_of(facts, node)
     replicated = {job.guest for job in view.jobs if effective_target(view, job) == node}
-    if any(other.name == node and has_no_zfs(other[ZFS].datasets) for other in facts.responding_nodes):
+    if any(other.name == node and has_no_zfs(other.zfs_datasets) for other in facts.responding_nodes):
         pool = Pool({}, {}, node=node, states={})
-    for vmid in sorted(select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids):
+    for vmid in sorted(select(parse(selector), selector_scope(facts, facts.guest_inventory)).vmids):
         owner, conf = view.node_of(vmid), view.configs.get(vmid)
         if pool is None or conf is None or owner == node:
             continue
@@ -281,7 +275,7 @@ def _blocked_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[t
 
 
 def _unchecked_restored_guests(
-    facts: ClusterFacts, node: str, selector: str, volumes: Sequence[SalvagedVolume]
+    facts: Cluster, node: str, selector: str, volumes: Sequence[SalvagedVolume]
 ) -> Iterator[tuple[int, str]]:
     """Yield the restored guests that may have old volumes on *node*, but none among *volumes*, with the reason."""
     salvaged = {volume.vmid for volume in volumes}
@@ -303,26 +297,26 @@ def _on_zfs(volumes: Sequence[SalvagedVolume]) -> list[SalvagedVolume]:
     return [volume for volume in volumes if not volume.lvm_storage]
 
 
-def volumes_are_renamed(facts: ClusterFacts, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+def volumes_are_renamed(facts: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that all volumes exist under their new names."""
     logical = check_paths(facts, node, present=_on_lvm(volumes, aside=True))
     return _datasets_are_renamed(facts, node, _on_zfs(volumes)) if logical.met and _on_zfs(volumes) else logical
 
 
-def volumes_are_restored(facts: ClusterFacts, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+def volumes_are_restored(facts: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that all volumes have their original names again."""
     logical = check_paths(facts, node, present=_on_lvm(volumes, aside=False), absent=_on_lvm(volumes, aside=True))
     return _datasets_are_restored(facts, node, _on_zfs(volumes)) if logical.met and _on_zfs(volumes) else logical
 
 
-def original_names_are_free(facts: ClusterFacts, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+def original_names_are_free(facts: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that no other volume has taken the original name of one of the volumes."""
     logical = check_paths(facts, node, absent=_on_lvm(volumes, aside=False))
     datasets = [volume.dataset for volume in _on_zfs(volumes)]
     return datasets_are_absent(facts, node=node, datasets=datasets) if logical.met and datasets else logical
 
 
-def _datasets_are_renamed(facts: ClusterFacts, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+def _datasets_are_renamed(facts: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     pool = pool_of(facts, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
@@ -335,7 +329,7 @@ def _datasets_are_renamed(facts: ClusterFacts, node: str, volumes: Sequence[Salv
     return unmet(f"ZFS volume {missing[0]} does not exist on {node}") if missing else MET
 
 
-def _datasets_are_restored(facts: ClusterFacts, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+def _datasets_are_restored(facts: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     pool = pool_of(facts, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
@@ -345,7 +339,7 @@ def _datasets_are_restored(facts: ClusterFacts, node: str, volumes: Sequence[Sal
     return unmet(f"ZFS volume {missing[0]} on {node} has not been renamed back") if missing else MET
 
 
-def datasets_are_absent(facts: ClusterFacts, *, node: str, datasets: Sequence[str]) -> Verdict:
+def datasets_are_absent(facts: Cluster, *, node: str, datasets: Sequence[str]) -> Verdict:
     """Check that none of these datasets exists on *node*."""
     pool = pool_of(facts, node)
     if pool is None:
@@ -388,7 +382,7 @@ class Salvage(Procedure[Premise]):
         elif outcome.failed:
             yield suggest(_command(self.node, self.guests))
 
-    def _after_salvage(self, facts: ClusterFacts | None, salvaged: Collection[int] = ()) -> NextStep:
+    def _after_salvage(self, facts: Cluster | None, salvaged: Collection[int] = ()) -> NextStep:
         """Suggest the next command of the rescue, or else a job that can replicate a *salvaged* guest again."""
         command = rescue.next_command(rescue.moved_guests(facts, self.node)) if facts else None
         if command and command != _command(self.node, self.guests):
@@ -397,7 +391,7 @@ class Salvage(Procedure[Premise]):
             return suggest(TaskCall("replication.enable", jobs[0]))
         return suggest(TaskCall("replication.status", *_guests_option(self.guests)))
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Name the guests that are skipped, and the volumes that may only have been read."""
         lines, pool = [reason for _, reason in premise.blocked], pool_of(facts, self.node)
         for name in (volume.dataset for volume in _on_zfs(premise.volumes)):
@@ -405,11 +399,11 @@ class Salvage(Procedure[Premise]):
                 lines.append(f"{name}: {describe_writes(written, may_be_harmless=True)}")
         return (*lines[:3], f"and {len(lines) - 3} more") if len(lines) > 4 else tuple(lines)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         volumes = volumes_to_salvage(facts, self.node, self.guests)
         yield from blocking_import_findings(facts, ((self.node, volume.vmid) for volume in volumes))
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         _require_sources(facts, self.node, self.guests)
         volumes = volumes_to_salvage(facts, self.node, self.guests)
         reasons = dict(_unchecked_restored_guests(facts, self.node, self.guests, volumes))

@@ -9,7 +9,6 @@ from pvefleet.core.advice import NextStep
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED, Queued
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.runs.detached import FOLDER, TASKS
@@ -22,6 +21,7 @@ from pvefleet.features.guests.steps import guest_state, start_stop
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.guests.steps.leftovers import guest_repairs
 from pvefleet.features.replication.steps import STEP_TIMEOUT
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.runs.detached_tasks import task_on
 
@@ -87,7 +87,7 @@ def start_steps(guests: Sequence[Relocated], handover: Takeover) -> tuple[Step, 
     return (*(_start_step(wave, handover) for wave in earlier), _start_step(last, handover, verified=guests))
 
 
-def _failed_start_repairs(facts: ClusterFacts, *, guests: Sequence[Relocated], key: str) -> Iterator[NextStep]:
+def _failed_start_repairs(facts: Cluster, *, guests: Sequence[Relocated], key: str) -> Iterator[NextStep]:
     """Yield a start for each moved guest that did not come up. A resume repeats only starts that were cancelled."""
     owners = unanimous_owners(facts).or_else({})
     tasks = [task_on(facts, node=guest.target, task=takeover_checks.task_name("start", guest, key)) for guest in guests]

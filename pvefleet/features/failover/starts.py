@@ -8,7 +8,6 @@ from enum import StrEnum
 
 from pvefleet.core.formatting import selector_for, span
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.needs import Needs
@@ -16,9 +15,8 @@ from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.nodes.black_box import STALE_SECONDS, last_seen_at, last_seen_guests
 
 
@@ -39,7 +37,7 @@ DEFAULT_START = StartPolicy.UNLESS_STOPPED
 
 
 @cached_per_facts
-def known_states(facts: ClusterFacts, lost: str) -> Mapping[int, bool]:
+def known_states(facts: Cluster, lost: str) -> Mapping[int, bool]:
     """Return whether each guest was running on the node *lost*, for the guests whose state the black box has.
 
     If the node outlived its record for long, a guest that was stopped then may have been started since.
@@ -50,22 +48,22 @@ def known_states(facts: ClusterFacts, lost: str) -> Mapping[int, bool]:
     return {guest.vmid: guest.was_running for guest in guests if guest.was_running or guest.state == "stopped"}
 
 
-def _has_outlived_record(facts: ClusterFacts, lost: str) -> bool:
+def _has_outlived_record(facts: Cluster, lost: str) -> bool:
     """Compare the record with the node's last LRM status. The node's own clock dates both."""
     recorded = last_seen_at(facts, lost) or 0.0
-    statuses = (lrm.status for lrm in build_ha_model(facts).lrms if lrm.name == lost and lrm.status)
+    statuses = (lrm.status for lrm in facts.ha.lrms if lrm.name == lost and lrm.status)
     return any((status.timestamp or 0) - recorded > STALE_SECONDS for status in statuses)
 
 
 @cached_per_facts
-def forecast_states(facts: ClusterFacts, node: str) -> Mapping[int, bool]:
+def forecast_states(facts: Cluster, node: str) -> Mapping[int, bool]:
     """Return what :func:`known_states` would return if *node* failed now."""
     responding = facts.responding_node(node)
     if responding is None:
         return known_states(facts, node)
     if responding.agent is None:
         return {}
-    guests = (guest for guest in guest_inventory(facts).guests if guest.node == node)
+    guests = (guest for guest in facts.guests if guest.node == node)
     return {guest.vmid: guest.state is not GuestState.STOPPED for guest in guests}
 
 
@@ -82,7 +80,7 @@ def is_wanted_running(policy: StartPolicy, guest: Needs, was_running: bool | Non
 
 
 def start_notes(
-    facts: ClusterFacts, policy: StartPolicy, lost: str, guests: Sequence[Relocated], *, selector: str, now: float
+    facts: Cluster, policy: StartPolicy, lost: str, guests: Sequence[Relocated], *, selector: str, now: float
 ) -> Iterator[str]:
     """Yield the lines of a plan that say what the starts rest on, and why and until when other guests stay stopped."""
     states, recorded = known_states(facts, lost), last_seen_at(facts, lost)
@@ -122,7 +120,7 @@ def _assumption_notes(assumed: Sequence[Relocated], selector: str, *, is_only_gu
         yield f"exclude any that was stopped on purpose, as in --guests {example}"
 
 
-def _why_not_started(facts: ClusterFacts, policy: StartPolicy, guest: Relocated, was_running: bool | None) -> str:
+def _why_not_started(facts: Cluster, policy: StartPolicy, guest: Relocated, was_running: bool | None) -> str:
     if guest.needs_rollback:
         return "interrupted rollback"
     if guest.lacks_to_start:

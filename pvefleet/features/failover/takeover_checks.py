@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.commands import REFUSED
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import RUNNING
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.failover.decision import Relocated
@@ -19,9 +18,8 @@ from pvefleet.features.guests.steps.gates import (
     is_running_on_target,
     is_unlocked_on_target,
 )
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import quorate_nodes
 from pvefleet.model.quorum.expected_votes import are_confirmed_down
 from pvefleet.model.replicas.target_only import Pool, pool_of
 from pvefleet.model.runs.detached_tasks import task_on
@@ -29,7 +27,7 @@ from pvefleet.model.verdict import MET, Verdict, unmet
 from pvefleet.model.verdict import failed_permanently as given_up
 
 
-def owned_by_source_or_target(facts: ClusterFacts, *, lost: str, guests: Iterable[TargetedGuest]) -> Verdict:
+def owned_by_source_or_target(facts: Cluster, *, lost: str, guests: Iterable[TargetedGuest]) -> Verdict:
     """Check that each guest is owned either by the failed node or already by its target.
 
     Several nodes may have to run the moves, so an interrupted step continues with the remaining guests.
@@ -41,14 +39,14 @@ def owned_by_source_or_target(facts: ClusterFacts, *, lost: str, guests: Iterabl
     return unmet(f"{lost} no longer owns {format_vmids(elsewhere)}") if elsewhere else MET
 
 
-def is_down_or_rejoined(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_down_or_rejoined(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* is confirmed down, or has rejoined and agrees on the owners. Otherwise it may run guests."""
-    if any(member.name == node for member in quorate_nodes(facts)):
+    if any(member.name == node for member in facts.quorate_nodes):
         return MET if unanimous_owners(facts).is_read else OWNERS_DISAGREE
     return are_confirmed_down(facts, names=(node,))
 
 
-def never_ran_on_target(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str) -> Verdict:
+def never_ran_on_target(facts: Cluster, *, guests: Sequence[Relocated], lost: str) -> Verdict:
     """Check that none of these guests has run on its target node, so that its old disks still hold all its data.
 
     ZFS counts written bytes from the newest snapshot, so a later snapshot would hide writes and also fails the check.
@@ -79,7 +77,7 @@ def _is_newest(pool: Pool, dataset: str, snapshot: str) -> bool:
     return last is not None and last.name == snapshot
 
 
-def moved_or_failed(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
+def moved_or_failed(facts: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest has left the failed node, or that its move is known to have failed."""
     known = unanimous_owners(facts).or_none
     if known is None:
@@ -88,12 +86,12 @@ def moved_or_failed(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: s
     return unmet(f"{lost} still owns {format_vmids(left)}") if left else MET
 
 
-def _move_failure(facts: ClusterFacts, guest: TargetedGuest, key: str) -> str:
+def _move_failure(facts: Cluster, guest: TargetedGuest, key: str) -> str:
     """Return why the guest was not moved from its node, or an empty string if no failure is known."""
     return _failure(facts, task_name("take", guest, key)) or _failure(facts, task_name("back", guest, key))
 
 
-def _failure(facts: ClusterFacts, name: str) -> str:
+def _failure(facts: Cluster, name: str) -> str:
     """Return the error of the task *name* on any node; empty if it is still running or has not failed."""
     tasks = (task_on(facts, node=node.name, task=name) for node in facts.responding_nodes)
     return next((task.failure for task in tasks if task is not None and task.failure), "")
@@ -107,7 +105,7 @@ def task_name(action: str, guest: TargetedGuest, key: str) -> str:
     return f"{action}-{guest.vmid}-{key}"
 
 
-def starts_have_ended(facts: ClusterFacts, *, guests: Sequence[TargetedGuest], key: str) -> Verdict:
+def starts_have_ended(facts: Cluster, *, guests: Sequence[TargetedGuest], key: str) -> Verdict:
     """Check that each guest's start has ended, successfully or not, so that later guests can start.
 
     A start that was cancelled in the queue, or of which the node has no record, must be issued again. Waiting does not
@@ -132,7 +130,7 @@ def starts_have_ended(facts: ClusterFacts, *, guests: Sequence[TargetedGuest], k
     return given_up(why) if why else MET
 
 
-def all_failed_over(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
+def all_failed_over(facts: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest is on its target and is running if it should be. Report why for guests that failed."""
     known = unanimous_owners(facts).or_none
     if known is None:
@@ -163,7 +161,7 @@ def all_failed_over(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: s
     return replace(given_up("; ".join(failed)), needs_second_poll=ended) if failed else MET
 
 
-def vms_running_in_qemu(facts: ClusterFacts, *, guests: Sequence[TargetedGuest]) -> Verdict:
+def vms_running_in_qemu(facts: Cluster, *, guests: Sequence[TargetedGuest]) -> Verdict:
     """Check that QEMU reports these VMs as running. A VM with a failed disk is paused while its process lives on."""
     for guest in guests:
         machine = machine_state(facts, guest.target, guest.vmid)
@@ -185,7 +183,7 @@ def rollback_record(guest: Relocated, key: str) -> str:
     return task_name("rolled", guest, key or str(guest.moment))
 
 
-def disks_rolled_back(facts: ClusterFacts, *, node: str, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
+def disks_rolled_back(facts: Cluster, *, node: str, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest's disks are rolled back, or that the guest has moved or its rollback has failed."""
     known, pool = unanimous_owners(facts).or_none, pool_of(facts, node)
     for guest in guests:
@@ -202,9 +200,7 @@ def disks_rolled_back(facts: ClusterFacts, *, node: str, guests: Sequence[Reloca
     return MET
 
 
-def replicas_match_plan(
-    facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, key: str, since: int
-) -> Verdict:
+def replicas_match_plan(facts: Cluster, *, guests: Sequence[Relocated], lost: str, key: str, since: int) -> Verdict:
     """Check that all disks of each guest that has yet to start end with the planned snapshot.
 
     After the plan was made, an import may have completed a snapshot, or its error handler may have removed one. A guest
@@ -239,16 +235,16 @@ def replicas_match_plan(
     return MET
 
 
-def unlocked_or_failed(facts: ClusterFacts, *, guest: Relocated, lost: str, key: str) -> Verdict:
+def unlocked_or_failed(facts: Cluster, *, guest: Relocated, lost: str, key: str) -> Verdict:
     """Check that the guest is unlocked on its target, or that it was not moved or the unlock has failed."""
     if unanimous_owners(facts).or_else({}).get(guest.vmid) == lost or _failure(facts, task_name("unlock", guest, key)):
         return MET
     return is_unlocked_on_target(facts, guest=guest)
 
 
-def ignored_by_ha_or_failed(facts: ClusterFacts, *, sids: Sequence[str], key: str) -> Verdict:
+def ignored_by_ha_or_failed(facts: Cluster, *, sids: Sequence[str], key: str) -> Verdict:
     """Check that HA ignores each resource, or that its release has failed. Such a guest stays and blocks no other."""
-    resources = build_ha_model(facts).resources.value
+    resources = facts.ha.resources.value
     held = [sid for sid in sids if sid in resources and resources[sid].state != "ignored"]
     held = [sid for sid in held if not _failure(facts, f"take-{sid.partition(':')[2]}-{key}")]
     return unmet(f"HA still manages {', '.join(held)}") if held else MET

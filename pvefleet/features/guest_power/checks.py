@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import FROZEN, MACHINE_STATES, RUNNING
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.features.guest_power.premise import PowerGuest
@@ -16,9 +14,9 @@ from pvefleet.features.guests.steps import gates, guest_state
 from pvefleet.features.ha.resource_steps import IGNORED, STARTED, settings_of
 from pvefleet.model import cluster_health
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.ha.state import build_ha_model, is_natively_disarmed
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.ha.state import is_natively_disarmed
 from pvefleet.model.membership import in_no_cluster
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.model.nodes.releases import OVERRULE_SHUTDOWN_SINCE, pve_release
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
@@ -27,37 +25,37 @@ QEMU_READS = frozenset({MACHINE_STATES})
 _START_TASKS = ("qmstart", "vzstart")
 
 
-def was_read(facts: ClusterFacts, name: str) -> bool:
+def was_read(facts: Cluster, name: str) -> bool:
     """Return whether it is known which guests a node is running."""
     node = facts.responding_node(name)
-    return bool(node and node[GUESTS].processes.or_none)
+    return bool(node and node.guest_processes.or_none)
 
 
-def can_overrule_shutdown(facts: ClusterFacts, name: str) -> bool:
+def can_overrule_shutdown(facts: Cluster, name: str) -> bool:
     """Return whether ``qm stop`` and ``pct stop`` on the node have ``--overrule-shutdown``. Assume so if unknown."""
     node = facts.responding_node(name)
     return node is None or not () < pve_release(node) < OVERRULE_SHUTDOWN_SINCE
 
 
-def qemu_state(facts: ClusterFacts, guest: PowerGuest) -> str:
+def qemu_state(facts: Cluster, guest: PowerGuest) -> str:
     """Return QEMU's state of a running VM, such as ``running`` or ``paused``; empty if it is unknown."""
     machine = machine_state(facts, guest.node, guest.vmid)
     return machine.status if machine else ""
 
 
-def instance_of(facts: ClusterFacts, guest: PowerGuest) -> str | None:
+def instance_of(facts: Cluster, guest: PowerGuest) -> str | None:
     """Return the identifier of the guest's process: empty if it has none, None if that is unknown."""
     node = facts.responding_node(guest.node)
     seen = node.get(GUEST_INSTANCES) if node else None
     return None if seen is None or not seen.is_read else seen.value.get(guest.vmid, "")
 
 
-def managed_state(facts: ClusterFacts, guest: PowerGuest) -> str | None:
+def managed_state(facts: Cluster, guest: PowerGuest) -> str | None:
     """Return the requested HA state if ``qm`` and ``pct`` leave the guest to HA, else empty; None if it is unknown."""
     node = facts.responding_node(guest.node)
-    if node and in_no_cluster(node) and guest.node in hosts_outside_cluster(facts):
+    if node and in_no_cluster(node) and guest.node in facts.outside_hosts:
         return ""
-    ha = build_ha_model(facts)
+    ha = facts.ha
     if not ha.resources.is_read:
         return None
     state = settings_of(ha.resources.value[guest.sid]).state if guest.sid in ha.resources.value else IGNORED
@@ -67,42 +65,42 @@ def managed_state(facts: ClusterFacts, guest: PowerGuest) -> str | None:
     return "" if state == IGNORED or (disarm and disarm.mode == "ignore") else state
 
 
-def other_nodes_running(facts: ClusterFacts, guest: PowerGuest) -> tuple[str, ...]:
+def other_nodes_running(facts: Cluster, guest: PowerGuest) -> tuple[str, ...]:
     """Return the cluster nodes other than its owner that are known to run the guest."""
-    outside = hosts_outside_cluster(facts)
+    outside = facts.outside_hosts
     others = (node for node in facts.responding_nodes if node.name != guest.node and node.name not in outside)
     return () if guest.node in outside else gates.nodes_running(others, guest.vmid, guest.type)
 
 
-def last_task(facts: ClusterFacts, guest: PowerGuest) -> GuestTask | None:
+def last_task(facts: Cluster, guest: PowerGuest) -> GuestTask | None:
     """Return the Proxmox VE task that last started, stopped or migrated the guest on its node."""
     return _last_tasks(facts).get((guest.node, guest.vmid))
 
 
 @cached_per_facts
-def _last_tasks(facts: ClusterFacts) -> Mapping[tuple[str, int | None], GuestTask]:
+def _last_tasks(facts: Cluster) -> Mapping[tuple[str, int | None], GuestTask]:
     listings = ((node.name, seen.or_none) for node in facts.responding_nodes if (seen := node.get(GUEST_TASKS)))
     return {(name, task.vmid): task for name, listing in listings if listing for task in listing.tasks}
 
 
-def can_start_guests(facts: ClusterFacts, *, node: str) -> Verdict:
+def can_start_guests(facts: Cluster, *, node: str) -> Verdict:
     """Check that the node has quorum, or is in no cluster, and that its /etc/pve is writable."""
     quorate = MET if _is_standalone(facts, node) else gates.has_quorum(facts, node=node)
     return cluster_health.is_pmxcfs_writable(facts, node=node) if quorate.met else quorate
 
 
-def _is_standalone(facts: ClusterFacts, name: str) -> bool:
+def _is_standalone(facts: Cluster, name: str) -> bool:
     node = facts.responding_node(name)
     return node is not None and in_no_cluster(node)
 
 
-def no_other_node_runs(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
+def no_other_node_runs(facts: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that no other node is known to run the guest. This needs no quorum."""
     others = other_nodes_running(facts, guest)
     return failed_permanently(f"{guest.short_label} is running on {', '.join(others)}") if others else MET
 
 
-def is_owned_and_runs_nowhere_else(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
+def is_owned_and_runs_nowhere_else(facts: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that the guest's node still owns it, and that no other node is known to run it.
 
     The plan has judged the nodes that it could not read. A node that stops responding later cannot have started the
@@ -113,7 +111,7 @@ def is_owned_and_runs_nowhere_else(facts: ClusterFacts, *, guest: PowerGuest) ->
     return MET if _is_standalone(facts, guest.node) else gates.still_owns(facts, node=guest.node, vmids=(guest.vmid,))
 
 
-def is_managed_as_planned(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
+def is_managed_as_planned(facts: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that HA has neither taken over nor released the guest since the plan. HA forces a shutdown."""
     state = managed_state(facts, guest)
     if state is None:
@@ -123,7 +121,7 @@ def is_managed_as_planned(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
     return failed_permanently(f"{guest.short_label} is {'now' if state else 'no longer'} managed by HA")
 
 
-def task_had_effect(facts: ClusterFacts, *, guest: PowerGuest, task: str, effect: Check) -> Verdict:
+def task_had_effect(facts: Cluster, *, guest: PowerGuest, task: str, effect: Check) -> Verdict:
     """Check that the queued *task* has ended and that *effect* holds. A failure quotes Proxmox VE's task log.
 
     The exit status does not decide: a start fails if the node has just started the guest itself.
@@ -149,13 +147,13 @@ def _quote(task: GuestTask) -> str:
     return f"task {task.type} failed: {'; '.join(task.errors)}"
 
 
-def is_running_in_qemu(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
+def is_running_in_qemu(facts: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that QEMU executes the VM."""
     state = qemu_state(facts, guest)
     return MET if state in (RUNNING, FROZEN) else unmet(f"QEMU's state of {guest.short_label} is {state or 'unknown'}")
 
 
-def old_process_has_ended(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
+def old_process_has_ended(facts: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that the process that ran the guest before the reboot is gone."""
     instance = instance_of(facts, guest)
     if instance is None:
@@ -163,7 +161,7 @@ def old_process_has_ended(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
     return unmet(f"{guest.short_label} has not shut down") if instance == guest.instance else MET
 
 
-def runs_after_reboot(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
+def runs_after_reboot(facts: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that the guest runs in a new process. A VM is started only some seconds after ``qm reboot`` has ended."""
     shut_down = old_process_has_ended(facts, guest=guest)
     if not shut_down.met:
@@ -179,14 +177,14 @@ def runs_after_reboot(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
     return replace(verdict, final=False, needs_second_poll=False)
 
 
-def ha_has_accepted_request(facts: ClusterFacts, *, guest: PowerGuest, running: bool) -> Verdict:
+def ha_has_accepted_request(facts: Cluster, *, guest: PowerGuest, running: bool) -> Verdict:
     """Check that the requested HA state has changed. ``ha-manager`` exits 0 even if the CRM drops a request."""
     state = managed_state(facts, guest)
     if state is None:
         return unmet("the HA configuration could not be read")
     if state and (state == STARTED) == running:
         return MET
-    ha = build_ha_model(facts)
+    ha = facts.ha
     queue = ha.files.commands.or_none if ha.files else None
     written_at = (ha.manager.timestamp if ha.manager else None) or 0
     # The CRM empties its queue at the start of a cycle, and writes its status at the end.

@@ -18,7 +18,6 @@ from pvefleet.features.guest_power.procedures import ChangePower, ShutDownGuests
 from pvefleet.features.guest_power.was_running import SECTIONS, choose_guests
 from pvefleet.features.guests.selector import ALL_GUESTS, parse
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.runs.last_shutdown import pending_start_findings
 
 P = TypeVar("P", bound=ChangePower)
@@ -66,7 +65,7 @@ def start_guests(fleet: Fleet, guests: str, *, was_running: bool, off: Sequence[
     facts, on = fleet.facts(*SECTIONS, LAST_SHUTDOWN), fleet.selected_node_names
     if not facts.responding_nodes and (error := facts.nodes[0].error):
         raise error
-    if not guest_inventory(facts).known:
+    if not facts.guest_inventory.known:
         raise Refused("no node returned the guest list", hint=suggest(TaskCall("cluster.status")))
     if not guests and not on and (shutdown := next(pending_start_findings(facts), None)):
         # Its guests count as stopped deliberately, and only cluster.start also restores HA and onboot.

@@ -13,7 +13,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import Step
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests import owed
@@ -22,9 +21,8 @@ from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.owed_steps import forget_starts_step
 from pvefleet.features.guests.selector import Candidate, TermKind, parse, select
 from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.model.runs.last_shutdown import pending_start_findings
 
 
@@ -64,12 +62,12 @@ class DiscardOwed(Procedure[Premise]):
     def confirmation(self, premise: Premise | None) -> Confirmation:
         return Confirmation("discard the hold" if premise and premise.holds else "")
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         starts, held = owed.recorded_starts(facts).or_none, owed.held_guests(facts).or_none
         status = suggest(TaskCall("cluster.status"))
-        if starts is None or held is None or not guest_inventory(facts).known:
+        if starts is None or held is None or not facts.guest_inventory.known:
             raise Refused("no node returned the guests with their holds and pending starts", hint=status)
-        ended, guests = owed.ended_holds(facts), guests_by_vmid(facts)
+        ended, guests = owed.ended_holds(facts), facts.guests_by_vmid
         vmids = self._select(facts, {*starts, *held, *ended})
         if not any(vmid in starts or vmid in held or vmid in ended for vmid in vmids):
             if shutdown := next(pending_start_findings(facts), None):
@@ -77,7 +75,7 @@ class DiscardOwed(Procedure[Premise]):
                 raise Refused(shutdown.message, hint=(discard, status))
             raise NothingToDo("no selected guest is held or waiting for a start")
         names = [node.name for node in facts.responding_nodes]
-        members = [name for name in names if name not in hosts_outside_cluster(facts)] or names
+        members = [name for name in names if name not in facts.outside_hosts] or names
         node = next((name for name in members if is_pmxcfs_writable(facts, node=name).met), "")
         if not node:
             raise Refused("/etc/pve is not writable on any node", hint=status)
@@ -88,15 +86,15 @@ class DiscardOwed(Procedure[Premise]):
             gone=tuple(vmid for vmid in vmids if vmid in ended or (vmid in held and vmid not in guests)),
         )
 
-    def _select(self, facts: ClusterFacts, recorded: Collection[int]) -> list[int]:
-        selector, scope = parse(self.guests), selector_scope(facts, guest_inventory(facts))
+    def _select(self, facts: Cluster, recorded: Collection[int]) -> list[int]:
+        selector, scope = parse(self.guests), selector_scope(facts, facts.guest_inventory)
         named = {term.first for term in selector.terms if term.kind is TermKind.RANGE}
         nodes = {guest.vmid: guest.node for guest in scope.guests}
         deleted = [Candidate(vmid, "", "", False, frozenset(), "") for vmid in {*recorded, *named} - nodes.keys()]
         vmids = select(selector, replace(scope, guests=(*scope.guests, *deleted))).vmids
         return sorted(vmid for vmid in vmids if not self.on or nodes.get(vmid) in (*self.on, None))
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         lines, held = [], owed.held_guests(facts).or_else({})
         if premise.starts:
             lines.append(f"not started, and no longer reported: {format_vmids(premise.starts)}")

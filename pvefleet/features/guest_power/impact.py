@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guest_power.obstacles import offline_nodes
 from pvefleet.features.guest_power.premise import Action, PowerGuest, Premise
 from pvefleet.features.ha.resource_steps import DISABLED, IGNORED, STARTED, settings_of
-from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum.expected_votes import are_confirmed_down
 
 
@@ -18,7 +17,7 @@ def labels(guests: Sequence[PowerGuest]) -> str:
     return listed([guest.short_label for guest in guests])
 
 
-def impact_lines(facts: ClusterFacts, premise: Premise, action: Action) -> Iterator[str]:
+def impact_lines(facts: Cluster, premise: Premise, action: Action) -> Iterator[str]:
     """Yield up to three lines."""
     own = _start if action is Action.START else _DESCRIPTIONS[action]
     if line := "; ".join(own(facts, premise.guests)):
@@ -30,7 +29,7 @@ def impact_lines(facts: ClusterFacts, premise: Premise, action: Action) -> Itera
         yield f"blocked and left unchanged: {labels([blocked.guest for blocked in premise.blocked])}"
 
 
-def _start(facts: ClusterFacts, guests: Sequence[PowerGuest]) -> Iterator[str]:
+def _start(facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
     if offline := [name for name in offline_nodes(facts) if not are_confirmed_down(facts, names=(name,)).met]:
         yield (
             f"not checked on {listed(offline)} (offline): a node without quorum cannot start a guest, but still runs "
@@ -40,17 +39,17 @@ def _start(facts: ClusterFacts, guests: Sequence[PowerGuest]) -> Iterator[str]:
         yield f"the saved RAM of {labels(hibernated)} is restored"
 
 
-def _shutdown(_facts: ClusterFacts, guests: Sequence[PowerGuest]) -> Iterator[str]:
+def _shutdown(_facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
     yield f"downtime for {labels(guests)}"
     if not all(guest.ha_state for guest in guests):
         yield "a non-HA guest that does not shut down in time keeps running"
 
 
-def _stop(_facts: ClusterFacts, guests: Sequence[PowerGuest]) -> Iterator[str]:
+def _stop(_facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
     yield f"power cut for {labels(guests)}: unsaved data is lost, and file systems may need repair"
 
 
-def _reboot(_facts: ClusterFacts, guests: Sequence[PowerGuest]) -> Iterator[str]:
+def _reboot(_facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
     yield f"downtime for {labels(guests)}; pending configuration changes are applied"
     if any(guest.type == "qemu" for guest in guests):
         yield "a VM that does not shut down in time keeps running"
@@ -58,7 +57,7 @@ def _reboot(_facts: ClusterFacts, guests: Sequence[PowerGuest]) -> Iterator[str]
         yield "pct kills a container that does not shut down in time"
 
 
-def _resume(facts: ClusterFacts, guests: Sequence[PowerGuest]) -> Iterator[str]:
+def _resume(facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
     if hibernated := [guest for guest in guests if guest.hibernated]:
         yield from _start(facts, hibernated)
 
@@ -66,11 +65,11 @@ def _resume(facts: ClusterFacts, guests: Sequence[PowerGuest]) -> Iterator[str]:
 _DESCRIPTIONS = {Action.SHUTDOWN: _shutdown, Action.STOP: _stop, Action.REBOOT: _reboot, Action.RESUME: _resume}
 
 
-def _through_ha(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
+def _through_ha(facts: Cluster, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
     managed = [guest for guest in guests if guest.ha_state]
     if not managed or action is Action.RESUME:
         return
-    if action is not Action.REBOOT and not build_ha_model(facts).has_active_master:
+    if action is not Action.REBOOT and not facts.ha.has_active_master:
         yield "no CRM master is active, so the run first waits up to 3 minutes for one"
     if action is Action.START:
         yield f"HA sets {labels(managed)} to started, and may choose another node"
@@ -80,7 +79,7 @@ def _through_ha(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Actio
         yield f"HA has no reboot request; it starts {labels(managed)} after the shutdown"
     else:
         yield f"HA sets {labels(managed)} to stopped"
-        services = build_ha_model(facts).services
+        services = facts.ha.services
         if any(guest.sid in services and services[guest.sid].state == "request_stop" for guest in managed):
             yield "a shutdown that HA has already begun cannot be overruled, and runs until its timeout"
     if action is Action.SHUTDOWN:
@@ -90,9 +89,9 @@ def _through_ha(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Actio
             yield "an HA container that does not shut down in time keeps running, in HA state error"
 
 
-def _disarmed(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
+def _disarmed(facts: Cluster, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
     """Name the guests that HA ignores only while it is disarmed, and whose change it will revert afterwards."""
-    resources = build_ha_model(facts).resources.or_else({})
+    resources = facts.ha.resources.or_else({})
     states = {guest: settings_of(resources[guest.sid]).state for guest in guests if guest.sid in resources}
     reverted = [
         guest

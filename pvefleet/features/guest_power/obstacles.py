@@ -22,7 +22,6 @@ from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.rescue import failover_command
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import FROZEN, IO_ERROR, RUNNING, UNRESPONSIVE
 from pvefleet.features.guest_power import checks
 from pvefleet.features.guest_power.other_site import held_link
@@ -38,14 +37,10 @@ from pvefleet.features.guests.steps.power_tasks import power_tasks
 from pvefleet.features.ha.resource_steps import STARTED
 from pvefleet.features.ha.stopped_services import why_lrm_cannot_act, why_no_crm_can_take_over
 from pvefleet.model.advice.common_cause import with_common_cause
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.guests.ownership import why_owners_are_unconfirmed
-from pvefleet.model.guests.running import has_process
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import membership
 from pvefleet.model.nodes.black_box import last_seen_guests
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.model.quorum.expected_votes import are_confirmed_down
 from pvefleet.model.quorum.state import quorum_row
 
@@ -93,7 +88,7 @@ class Assessment:
     stopped: list[PowerGuest] = field(default_factory=list)
 
 
-def assess(facts: ClusterFacts, guests: Iterable[Guest], action: Action, accepted: Collection[str] = ()) -> Assessment:
+def assess(facts: Cluster, guests: Iterable[Guest], action: Action, accepted: Collection[str] = ()) -> Assessment:
     """Sort *guests* by what *action* means for each. *accepted* holds the accepted risks as ``CODE:SUBJECT``."""
     judge, result = _Judge(facts, action), Assessment()
     for guest in guests:
@@ -117,14 +112,14 @@ def assess(facts: ClusterFacts, guests: Iterable[Guest], action: Action, accepte
 
 
 def obstacle_findings(
-    facts: ClusterFacts, blocked: Mapping[PowerGuest, Sequence[Obstacle]], action: Action
+    facts: Cluster, blocked: Mapping[PowerGuest, Sequence[Obstacle]], action: Action
 ) -> Iterator[Finding]:
     """Yield one finding for each obstacle, with all guests that it blocks."""
     by_obstacle: dict[Obstacle, list[PowerGuest]] = {}
     for guest, obstacles in blocked.items():
         for obstacle in obstacles:
             by_obstacle.setdefault(obstacle, []).append(guest)
-    votes = max(1, quorum_row(facts, membership(facts)).total or 1)
+    votes = max(1, quorum_row(facts, facts.membership).total or 1)
     for obstacle, guests in by_obstacle.items():
         vmids = [guest.vmid for guest in guests]
         finding = obstacle.kind.finding(
@@ -139,16 +134,16 @@ def obstacle_findings(
         yield with_common_cause(facts, finding)
 
 
-def offline_nodes(facts: ClusterFacts) -> tuple[str, ...]:
+def offline_nodes(facts: Cluster) -> tuple[str, ...]:
     """Return the configured nodes that are not members of the main partition and whose guests could not be read."""
-    members = membership(facts)
+    members = facts.membership
     main = members.main.members if members.main else frozenset[int]()
     return tuple(
         peer.name for peer in members.peers if peer.nodeid not in main and not checks.was_read(facts, peer.name)
     )
 
 
-def last_seen_on_offline_node(facts: ClusterFacts, guests: Iterable[Guest]) -> bool:
+def last_seen_on_offline_node(facts: Cluster, guests: Iterable[Guest]) -> bool:
     """Return whether the start of one of the *guests* needs the evidence that its previous node is down."""
     judge = _Judge(facts, Action.START)
     return any(judge.last_seen_running_on(judge.describe(guest)) for guest in guests)
@@ -157,13 +152,13 @@ def last_seen_on_offline_node(facts: ClusterFacts, guests: Iterable[Guest]) -> b
 class _Judge:
     """Indexes the facts once, so that the cost is linear in the number of guests."""
 
-    def __init__(self, facts: ClusterFacts, action: Action) -> None:
+    def __init__(self, facts: Cluster, action: Action) -> None:
         self._facts, self._action = facts, action
         self._cluster = facts.cluster or "cluster"
-        members = membership(facts)
+        members = facts.membership
         self._has_quorum = bool(members.main and members.main.quorate)
-        self._ha = build_ha_model(facts)
-        self._strays = dict(guest_inventory(facts).running_unowned)
+        self._ha = facts.ha
+        self._strays = dict(facts.guest_inventory.running_unowned)
         names = map(members.name_of, sorted(members.main.members)) if members.main else ()
         self._unread_members = [name for name in names if not checks.was_read(facts, name)]
         self._last_seen = {name: last_seen_guests(facts, name) for name in offline_nodes(facts)}
@@ -333,7 +328,7 @@ class _Judge:
 
     def _unconfirmed_owner(self, planned: PowerGuest) -> Obstacle | None:
         why = why_owners_are_unconfirmed(self._facts)
-        if not why or planned.node in hosts_outside_cluster(self._facts):
+        if not why or planned.node in self._facts.outside_hosts:
             return None
         fix = (
             manual_step("Repair pmxcfs first"),
@@ -357,13 +352,14 @@ class _Judge:
     def _lock(self, guest: Guest, action: Action) -> Obstacle | None:
         if not guest.lock or guest.lock in _PERMITTED_LOCKS.get(action, ()):
             return None
-        if action is Action.START and guest.lock == "backup" and has_process(self._facts, guest.node, guest.vmid):
+        is_backed_up = action is Action.START and guest.lock == "backup"
+        if is_backed_up and self._facts.has_process(guest.vmid, on=guest.node).is_yes:
             return None  # qm start resumes the paused process of the backup.
         fix = self._fix_for_lock(guest, action)
         return Obstacle(GUEST_IS_LOCKED, str(guest.vmid), f"the guest is locked ({guest.lock})", fix)
 
     def _fix_for_lock(self, guest: Guest, action: Action) -> Fix:
-        if guest.has_running_task is not False:
+        if not guest.has_running_task.is_no:
             return (
                 remark("A task may be using the guest"),
                 manual_step("Wait until the lock is gone"),
@@ -426,7 +422,7 @@ class _Judge:
         A node outside the quorate partition cannot start a guest. It runs this one only if it did so when it left, and
         the configuration was then moved away. The black box shows that, unless the guest has since run on its owner.
         """
-        if planned.node in hosts_outside_cluster(self._facts):
+        if planned.node in self._facts.outside_hosts:
             return
         for name in self._unread_members:
             reason = f"{name} is a cluster member, but its running guests could not be read"

@@ -12,7 +12,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import OtherCluster, Reads
@@ -23,6 +22,7 @@ from pvefleet.features.guests.backup.other_site import SiteLink
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps import gates
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.verdict import MET, Verdict, unmet
 
@@ -30,12 +30,12 @@ START_READS: Reads = standby.READS | {OtherCluster()}
 _INACTIVE_READS = frozenset({GUESTS, GUEST_CONFIGS})
 
 
-def held_link(facts: ClusterFacts, guest: Guest) -> SiteLink | None:
+def held_link(facts: Cluster, guest: Guest) -> SiteLink | None:
     """Return the link of a guest that is held for another cluster."""
     return other_site.link_of(facts, guest) if other_site.site_held_for(facts, guest.vmid) else None
 
 
-def start_findings(facts: ClusterFacts, guests: Sequence[Guest]) -> Iterator[Finding]:
+def start_findings(facts: Cluster, guests: Sequence[Guest]) -> Iterator[Finding]:
     """Yield why the other clusters forbid the start of *guests*, or have newer data."""
     links = {link: guest for guest in guests if (link := held_link(facts, guest))}
     yield from other_site.start_findings(facts, tuple(links))
@@ -49,7 +49,7 @@ def start_findings(facts: ClusterFacts, guests: Sequence[Guest]) -> Iterator[Fin
     yield from standby.start_findings(facts, unheld, unread_is_note=True)
 
 
-def _data_time(facts: ClusterFacts, guest: Guest) -> int:
+def _data_time(facts: Cluster, guest: Guest) -> int:
     """Return the time of a held guest's data. An original is outdated once a standby has run the guest."""
     held = held_guests(facts).value[guest.vmid]
     return held.data_time if held.from_backup or other_site.takeover_of(facts, guest) else 0
@@ -72,7 +72,7 @@ def with_release(start: ActionStep, guest: PowerGuest) -> tuple[ActionStep, ...]
     return start.with_gate(check, reads=reads), release
 
 
-def with_holds(facts: ClusterFacts, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
+def with_holds(facts: Cluster, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
     """Return the premise that also holds its guests for *site*, and each *stopped* guest that lacks such a hold."""
     held = held_guests(facts).or_none
     nodes = [node.name for node in facts.responding_nodes if checks.can_start_guests(facts, node=node.name).met]
@@ -127,7 +127,7 @@ def record_stop_step(vmid: int, *, node: str, by: str, site: str) -> ActionStep:
     )
 
 
-def _are_inactive(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
+def _are_inactive(facts: Cluster, *, vmids: Sequence[int]) -> Verdict:
     guests = other_site.SiteGuests(facts).by_vmid
     active = [vmid for vmid in vmids if vmid in guests and guests[vmid].starts_itself]
     return unmet(f"onboot or HA is still enabled for {gates.format_vmids(active)}") if active else MET

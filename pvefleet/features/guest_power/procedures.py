@@ -24,9 +24,7 @@ from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Trai
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.base import BASE
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -60,9 +58,9 @@ from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.guest_marks import is_lock_timeout
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.ha.resource_steps import ha_manager_node
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.node import ClusterNode
 
 _READS = steps.READS | {GUEST_CONFIGS, HA, OWED_STARTS}
 _START_READS = frozenset({REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES})
@@ -105,11 +103,11 @@ class ChangePower(Procedure[Premise]):
         guests = (*premise.guests, *(blocked.guest for blocked in premise.blocked))
         return f"{self.action.verb} {named([guest.label for guest in guests], 'guest')}"
 
-    def select(self, facts: ClusterFacts) -> SelectedGuests:
+    def select(self, facts: Cluster) -> SelectedGuests:
         """Return the guests that the options select."""
         return select_guests(facts, self.guests, self.on)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         selection, cluster = self.select(facts), facts.cluster or "cluster"
         assessment = assess(facts, selection.guests, self.action)
         yield from timeout_findings(facts, selection.guests, self.action)
@@ -125,14 +123,14 @@ class ChangePower(Procedure[Premise]):
         pending = assess(facts, selection.guests, self.action, self.accepted) if self.accepted else assessment
         yield from provider_checks.outage_findings(facts, {guest.vmid for guest in pending.pending}, self.action)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         selection = self.select(facts)
         assessment = assess(facts, selection.guests, self.action, self.accepted)
         if not assessment.pending:
             raise self._no_plan(facts, selection, assessment)
         return self._premise_of(facts, assessment)
 
-    def _premise_of(self, facts: ClusterFacts, assessment: Assessment) -> Premise:
+    def _premise_of(self, facts: Cluster, assessment: Assessment) -> Premise:
         blocked = tuple(
             BlockedGuest(guest, obstacle.kind.code, obstacle.reason)
             for guest, (obstacle, *_) in assessment.blocked.items()
@@ -142,7 +140,7 @@ class ChangePower(Procedure[Premise]):
         return Premise(
             tuple(assessment.pending),
             blocked,
-            ha_manager_node(facts, build_ha_model(facts)) if uses_ha else "",
+            ha_manager_node(facts, facts.ha) if uses_ha else "",
             tuple(
                 node.name
                 for node in facts.responding_nodes
@@ -156,7 +154,7 @@ class ChangePower(Procedure[Premise]):
             ),
         )
 
-    def _no_plan(self, facts: ClusterFacts, selection: SelectedGuests, assessment: Assessment) -> Refused:
+    def _no_plan(self, facts: Cluster, selection: SelectedGuests, assessment: Assessment) -> Refused:
         """Return why no guest is changed: a refusal, or that the goal already holds."""
         verb = self.action.verb
         if finding := next(obstacle_findings(facts, assessment.blocked, self.action), None):
@@ -165,7 +163,7 @@ class ChangePower(Procedure[Premise]):
                 f"blocked by {finding.code}{accept if finding.acceptable else ''}",
                 hint=next_steps(finding.advice, finding.code),
             )
-        if not guest_inventory(facts).known:
+        if not facts.guest_inventory.known:
             return Refused("no node returned the guest list", hint=suggest(TaskCall("cluster.status")))
         if assessment.unchanged:
             state = "stopped" if self.action.powers_off else "running"
@@ -184,7 +182,7 @@ class ChangePower(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         return steps.power_lanes(premise, self.action, self.timeout)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         stalled = provider_checks.outage_impact(facts, {guest.vmid for guest in premise.guests}, self.action)
         return (*self.notes, *impact_lines(facts, premise, self.action), *stalled)
 
@@ -227,7 +225,7 @@ class StartGuests(ChangePower):
     def confirmation(self, premise: Premise | None) -> Confirmation:  # noqa: ARG002
         return Confirmation(self.special_hosts.off_confirmation)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from ChangePower.findings(self, facts)
         guests = self.select(facts).guests
         yield from other_site.start_findings(facts, guests)
@@ -236,25 +234,25 @@ class StartGuests(ChangePower):
             yield from start_checks.data_findings(facts, vmids)
             yield from start_checks.blocking_doubt_findings(facts, vmids)
 
-    def further_reads(self, facts: ClusterFacts) -> Reads:
+    def further_reads(self, facts: Cluster) -> Reads:
         reads: Reads = start_checks.READS if self._owed(facts) else frozenset()
         if offline_nodes(facts) and last_seen_on_offline_node(facts, self.select(facts).guests):
             reads |= {BASE, EVIDENCE}
         return reads
 
-    def _owed(self, facts: ClusterFacts) -> frozenset[int]:
+    def _owed(self, facts: Cluster) -> frozenset[int]:
         """Return the selected guests that are held or owed a start. Their data is compared with their configuration."""
         vmids = frozenset((*owed.held_guests(facts).or_else(()), *owed.owed_starts(facts).or_else(())))
         return vmids and vmids.intersection(guest.vmid for guest in self.select(facts).guests)
 
-    def select(self, facts: ClusterFacts) -> SelectedGuests:
+    def select(self, facts: Cluster) -> SelectedGuests:
         selection = ChangePower.select(self, facts) if self.guests else SelectedGuests((), (), ())
         # The guest of a restore test is started only by its VMID.
         terms = self.guests.split(",")
         guests = tuple(guest for guest in selection.guests if not is_test_guest(guest) or str(guest.vmid) in terms)
         return replace(selection, guests=guests)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         if not self.guests:
             raise NothingToDo("; ".join(("no guest needs to be started again", *self.notes)))
         premise = ChangePower.premise(self, facts)
@@ -290,7 +288,7 @@ class _PowerOff(ChangePower):
             return ChangePower.detailed_summary(self, premise)
         return f"{self.action.verb} {format_vmids(premise.to_hold)} and hold for {self.hold_for}"
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         if not self.hold_for:
             return ChangePower.premise(self, facts)
         selection = self.select(facts)
@@ -312,7 +310,7 @@ class _PowerOff(ChangePower):
         for lane in steps.power_lanes(premise, self.action, self.timeout, record_stop=record_stop):
             yield replace(lane, wave=lane.wave + 1)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         held = f"held until guest.start finds that {self.hold_for} cannot run them: {format_vmids(premise.to_hold)}"
         return (
             *(ChangePower.impact(self, premise, facts) if premise.guests else ()),
@@ -364,14 +362,14 @@ class ResumeGuests(ChangePower):
     action: ClassVar[Action] = Action.RESUME
     reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX} | hold.READS
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         premise = ChangePower.premise(self, facts)
         for guest in (guest for guest in premise.guests if guest.hibernated):
             require_not_held(facts, guest.vmid)
         return premise
 
 
-def timeout_findings(facts: ClusterFacts, guests: Sequence[Guest], action: Action) -> Iterator[Finding]:
+def timeout_findings(facts: Cluster, guests: Sequence[Guest], action: Action) -> Iterator[Finding]:
     """Yield a finding for each node on which a required source timed out. The engine then retries the poll."""
     for node in facts.responding_nodes:
         own = [guest for guest in guests if guest.node == node.name]
@@ -381,11 +379,11 @@ def timeout_findings(facts: ClusterFacts, guests: Sequence[Guest], action: Actio
             yield REQUIRED_SOURCE_UNREAD.finding(node.name, message)
 
 
-def _required_sources(node: NodeFacts, guests: Sequence[Guest], action: Action) -> Iterator[Seen[Any] | None]:
-    yield from (node[GUESTS].processes, node.pmxcfs, node.get(GUEST_INSTANCES))
+def _required_sources(node: ClusterNode, guests: Sequence[Guest], action: Action) -> Iterator[Seen[Any] | None]:
+    yield from (node.guest_processes, node.pmxcfs, node.get(GUEST_INSTANCES))
     yield node[GUEST_CONFIGS].files if node.has(GUEST_CONFIGS) and any(guest.conf is None for guest in guests) else None
-    yield None if action.powers_off else node[GUESTS].imports
-    if not action.powers_off or any(guest.ha_managed for guest in guests):
+    yield None if action.powers_off else node.pending_imports
+    if not action.powers_off or any(guest.ha_managed.is_yes for guest in guests):
         yield node.quorum
     if any(guest.type == "qemu" and guest.state is GuestState.RUNNING for guest in guests):
         yield node.get(MACHINE_STATES)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guest_power.premise import Action
 from pvefleet.features.guests.provider_findings import (
     planned_quorum_findings,
@@ -15,26 +14,26 @@ from pvefleet.features.guests.provider_findings import (
 )
 from pvefleet.features.guests.providers import Outage, outage_of
 from pvefleet.features.guests.startup import start_rank, startup_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guests_by_vmid
 
 
-def outage_findings(facts: ClusterFacts, vmids: Collection[int], action: Action) -> Iterator[Finding]:
+def outage_findings(facts: Cluster, vmids: Collection[int], action: Action) -> Iterator[Finding]:
     """Yield the findings about what goes down if *action* is applied to the guests *vmids*."""
     outage, dependents = _outage(facts, vmids, action)
     yield from planned_storage_findings(outage, dependents)
     yield from planned_quorum_findings(facts, outage)
 
 
-def outage_impact(facts: ClusterFacts, vmids: Collection[int], action: Action) -> tuple[str, ...]:
+def outage_impact(facts: Cluster, vmids: Collection[int], action: Action) -> tuple[str, ...]:
     """Return the line of the plan that names the guests whose storage goes down."""
     return planned_storage_impact(_outage(facts, vmids, action)[1])
 
 
-def _outage(facts: ClusterFacts, vmids: Collection[int], action: Action) -> tuple[Outage, list[Guest]]:
+def _outage(facts: Cluster, vmids: Collection[int], action: Action) -> tuple[Outage, list[Guest]]:
     if not (action.powers_off or action is Action.REBOOT):
         return Outage({}, None), []
-    outage, guests = outage_of(facts, vmids=vmids), guests_by_vmid(facts)
+    outage, guests = outage_of(facts, vmids=vmids), facts.guests_by_vmid
     if not outage.storages:
         return outage, []
     # Guests are stopped in the reverse of their startup order. A rebooted guest is running again afterwards.

@@ -15,7 +15,6 @@ from pvefleet.core.formatting import listed, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.agent.black_box import RunningGuests
 from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
@@ -24,8 +23,9 @@ from pvefleet.features.guest_power.premise import PowerGuest
 from pvefleet.features.guests.selection import select_guests
 from pvefleet.features.guests.selector import ALL_GUESTS
 from pvefleet.features.ha.resource_steps import STARTED
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.node import ClusterNode
 
 SECTIONS = (GUESTS, GUEST_CONFIGS, HA, BOOT_RECORDS, TASK_HISTORY)
 
@@ -87,7 +87,7 @@ class Choice:
             yield f"not started: {'; '.join(left_out)}"
 
 
-def choose_guests(facts: ClusterFacts, selector: str, on: Sequence[str]) -> Choice:
+def choose_guests(facts: Cluster, selector: str, on: Sequence[str]) -> Choice:
     """Return which guests to start. *selector* may be empty. *facts* must hold :data:`SECTIONS`."""
     choice, is_narrowed = Choice(), bool(selector or on)
     boots = {node.name: _Boot(facts, node) for node in facts.nodes}
@@ -120,7 +120,7 @@ def choose_guests(facts: ClusterFacts, selector: str, on: Sequence[str]) -> Choi
             choice.skipped.setdefault(outcome, []).append(guest.vmid)
         elif outcome:
             choice.vmids.append(guest.vmid)
-    if not is_narrowed and (deleted := sightings.keys() - {guest.vmid for guest in guest_inventory(facts).guests}):
+    if not is_narrowed and (deleted := sightings.keys() - {guest.vmid for guest in facts.guests}):
         choice.skipped[Skipped.DELETED] = sorted(deleted)
     return choice
 
@@ -138,7 +138,7 @@ def _add_once(names: list[str], name: str) -> None:
         names.append(name)
 
 
-def _outcome(facts: ClusterFacts, guest: Guest, owner: _Boot, witness: _Boot) -> Skipped | bool:
+def _outcome(facts: Cluster, guest: Guest, owner: _Boot, witness: _Boot) -> Skipped | bool:
     """Return whether to start the guest, or why not although it was running. *witness* has the record to go by."""
     record, seen_at = witness.record, witness.seen.get(guest.vmid)
     # A guest whose configuration is unreadable is passed on, so that the plan reports it.
@@ -166,7 +166,7 @@ def _outcome(facts: ClusterFacts, guest: Guest, owner: _Boot, witness: _Boot) ->
 class _Boot:
     """A node's current boot, its last record from before it, and its tasks. An unreachable node has only a record."""
 
-    def __init__(self, facts: ClusterFacts, node: NodeFacts) -> None:
+    def __init__(self, facts: Cluster, node: ClusterNode) -> None:
         machine = node.machine.or_none
         self._facts, self._node = facts, node
         self._history = node[TASK_HISTORY].or_none if node.responded else None
@@ -218,7 +218,7 @@ class _Boot:
                 yield task.upid.starttime, min(task.endtime or self.booted, self.booted)
 
 
-def _record_before_boot(facts: ClusterFacts, node: NodeFacts) -> RunningGuests | None:
+def _record_before_boot(facts: Cluster, node: ClusterNode) -> RunningGuests | None:
     """Return the newest record of *node* from before its current boot, or its last one if it is unreachable."""
     machine = node.machine.or_none
     records: list[RunningGuests | None] = []

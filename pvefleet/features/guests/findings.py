@@ -26,14 +26,15 @@ from pvefleet.core.findings.guests import (
 from pvefleet.core.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
 from pvefleet.core.formatting import count, selector_for
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.features.guests.locks.findings import lock_findings
 from pvefleet.features.guests.selector import Selection
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestInventory, GuestState
-from pvefleet.model.membership import Membership, is_standalone_host
+from pvefleet.model.membership import Membership
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import node_findings, unread_source_findings
 from pvefleet.model.nodes.outside_hosts import STANDING_DESCRIPTIONS
 from pvefleet.model.nodes.separated import separated_nodes
@@ -53,7 +54,7 @@ _ADOPT_GUESTS: Fix = (
 )
 
 
-def reading_findings(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
+def reading_findings(facts: Cluster, members: Membership) -> Iterator[Finding]:
     """Yield findings for what could not be read: nodes, pmxcfs, and the sources of guest data."""
     yield from unreachable_node_findings(facts, members)
     yield from (finding for finding in node_findings(facts) if finding.code.startswith("PMX"))
@@ -61,7 +62,7 @@ def reading_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
         yield from unread_source_findings(node, _observations(node))
 
 
-def has_unparsable_output(facts: ClusterFacts) -> bool:
+def has_unparsable_output(facts: Cluster) -> bool:
     """Return whether the output of any source of guest data could not be parsed."""
     return any(
         seen.kind is ProblemKind.NOT_UNDERSTOOD for node in facts.responding_nodes for seen in _observations(node)
@@ -69,7 +70,7 @@ def has_unparsable_output(facts: ClusterFacts) -> bool:
 
 
 def guest_findings(
-    facts: ClusterFacts, members: Membership, inventory: GuestInventory, chosen: Sequence[Guest]
+    facts: Cluster, members: Membership, inventory: GuestInventory, chosen: Sequence[Guest]
 ) -> Iterator[Finding]:
     """Yield the problems of the guests in *chosen* and of the cluster's guests as a whole."""
     cluster = facts.cluster or "cluster"
@@ -109,7 +110,7 @@ def guest_findings(
 
 
 def running_twice_finding(
-    facts: ClusterFacts, vmid: int, names: Sequence[str], owner: str, evidence: Sequence[str] = ()
+    facts: Cluster, vmid: int, names: Sequence[str], owner: str, evidence: Sequence[str] = ()
 ) -> Finding:
     """Return the finding for a guest that runs on the nodes *names*. The instance on its *owner* is the one to keep."""
     message = f"guest {vmid} is running on {' and '.join(names)} at the same time"
@@ -128,9 +129,9 @@ def _keep_only_instance(stop: Sequence[str]) -> Fix:
     )
 
 
-def _stop_command(facts: ClusterFacts, vmid: int, name: str) -> tuple[str, ...]:
+def _stop_command(facts: Cluster, vmid: int, name: str) -> tuple[str, ...]:
     """Return a command that stops a guest even if the node lacks its configuration, unlike ``qm`` and ``pct``."""
-    processes = next((node[GUESTS].processes for node in facts.responding_nodes if node.name == name), None)
+    processes = next((node.guest_processes for node in facts.responding_nodes if node.name == name), None)
     if processes and processes.or_none and vmid in processes.value.containers:
         return "lxc-stop", "-n", str(vmid)
     return "systemctl", "stop", f"{vmid}.scope"
@@ -164,7 +165,7 @@ def outside_owner_findings(chosen: Sequence[Guest]) -> Iterator[Finding]:
         yield GUESTS_SKIPPED_OUTSIDE_CLUSTER.finding(name, f"guests skipped because {name} {how}: {_numbers(vmids)}")
 
 
-def uncertain_match_findings(facts: ClusterFacts, selection: Selection) -> Iterator[Finding]:
+def uncertain_match_findings(facts: Cluster, selection: Selection) -> Iterator[Finding]:
     """Yield a finding for the guests that were skipped because it is unknown whether the selector matches them."""
     by_term: dict[str, list[int]] = defaultdict(list)
     for vmid, term in selection.uncertain:
@@ -209,7 +210,7 @@ def _unread(chosen: Sequence[Guest]) -> Iterator[Finding]:
         yield GUEST_CONFS_UNREAD.finding(node, message, [_numbers(vmids)])
 
 
-def _former_node_findings(facts: ClusterFacts, members: Membership, chosen: Sequence[Guest]) -> Iterator[Finding]:
+def _former_node_findings(facts: Cluster, members: Membership, chosen: Sequence[Guest]) -> Iterator[Finding]:
     if not members.peers:
         yield from _former_hostname_findings(facts, chosen)
         return
@@ -229,9 +230,9 @@ def _former_node_findings(facts: ClusterFacts, members: Membership, chosen: Sequ
         yield GUESTS_OF_FORMER_NODE.finding(node, message, [_numbers(vmids)], fix=fix, guests=guests)
 
 
-def _former_hostname_findings(facts: ClusterFacts, chosen: Sequence[Guest]) -> Iterator[Finding]:
+def _former_hostname_findings(facts: Cluster, chosen: Sequence[Guest]) -> Iterator[Finding]:
     """Yield a finding for each directory with guests that a standalone host keeps from a rename or a cluster."""
-    if not is_standalone_host(facts):
+    if not facts.is_standalone:
         return
     host = facts.nodes[0]
     own = host.members.value.nodename if host.members.or_none else host.pve_name
@@ -272,13 +273,13 @@ def _numbers(vmids: Sequence[int]) -> str:
     return f"{shown} and {len(vmids) - _MAX_LISTED} more" if len(vmids) > _MAX_LISTED else shown
 
 
-def _observations(node: NodeFacts) -> Iterator[Seen[Any]]:
+def _observations(node: ClusterNode) -> Iterator[Seen[Any]]:
     if node.has(GUESTS):
-        yield node[GUESTS].listed
+        yield node.local_guests
     if node.has(GUEST_CONFIGS):
         yield from (
             node[GUEST_CONFIGS].files,
             node[GUEST_CONFIGS].pools,
             node[GUEST_CONFIGS].ha,
-            node[GUEST_CONFIGS].tasks,
+            node.running_tasks,
         )

@@ -7,25 +7,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA_RECOVERIES, HaFailover
 from pvefleet.features.guests import owed
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.node_selection import NodeLoads, balancing_nodes, placement_constraints
 from pvefleet.model.ha.possible_moves import moves_when_armed
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.names import node_names
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.replicas.volumes import local_disks
 
 READS = frozenset({HA_RECOVERIES})
 
 
-def recovered_guests(facts: ClusterFacts) -> Iterator[tuple[int, str]]:
+def recovered_guests(facts: Cluster) -> Iterator[tuple[int, str]]:
     """Yield each guest that is still where a recovery has put it, with its former node, unless HA decides its place."""
     if not (recoveries := _last_recoveries(facts)):
         return
-    ha, view = build_ha_model(facts), replication_view(facts)
-    names = node_names(facts).inventory_names
+    ha, view = facts.ha, facts.replication
+    names = facts.names.inventory_names
     moving = {move.vmid for move in moves_when_armed(ha)}
     for sid, recovery in recoveries.items():
         resource, home, owner = (
@@ -49,7 +47,7 @@ def recovered_guests(facts: ClusterFacts) -> Iterator[tuple[int, str]]:
             yield vmid, home
 
 
-def _last_recoveries(facts: ClusterFacts) -> Mapping[str, HaFailover]:
+def _last_recoveries(facts: Cluster) -> Mapping[str, HaFailover]:
     """Return the newest recovery of each resource. Any node may have been the master."""
     journals = (node[HA_RECOVERIES].or_else(()) for node in facts.responding_nodes)
     recoveries = sorted((recovery for journal in journals for recovery in journal), key=lambda recovery: recovery.at)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pvefleet.cli.fleet import Fleet
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
@@ -13,6 +12,7 @@ from pvefleet.facts.section import Section
 from pvefleet.features.guests.listing import guest_list
 from pvefleet.features.guests.report import GuestListReport
 from pvefleet.features.guests.selector import Selector, TermKind, parse
+from pvefleet.model.cluster import Cluster
 
 
 def list_guests(fleet: Fleet, text: str) -> GuestListReport:
@@ -22,7 +22,7 @@ def list_guests(fleet: Fleet, text: str) -> GuestListReport:
     return guest_list(facts, selector, fleet.selected_node_names)
 
 
-def read_for_selector(fleet: Fleet, selector: Selector, *sections: Section) -> ClusterFacts:
+def read_for_selector(fleet: Fleet, selector: Selector, *sections: Section) -> Cluster:
     """Read *sections*, and also the run state of the guests if *selector* depends on it."""
     return fleet.facts(*sections, *sections_for(selector))
 

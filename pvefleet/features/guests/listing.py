@@ -11,7 +11,6 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.observation import observations_in
@@ -35,9 +34,9 @@ from pvefleet.features.guests.selector import (
     select,
 )
 from pvefleet.features.reporting.fields import common_fields
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestInventory, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import Membership, membership
+from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.outside_hosts import STANDING_DESCRIPTIONS
@@ -66,7 +65,7 @@ class MatchedGuests:
 
 
 def match_guests(
-    facts: ClusterFacts, selector: Selector, on: Sequence[str] = (), *, for_listing: bool = False
+    facts: Cluster, selector: Selector, on: Sequence[str] = (), *, for_listing: bool = False
 ) -> MatchedGuests:
     """Return the matching guests of the cluster, or of a node outside the cluster if *on* names only that node.
 
@@ -76,8 +75,8 @@ def match_guests(
         for_listing: the result is for a listing that also shows guests outside the cluster, so it is no error if only
             such guests match.
     """
-    members = membership(facts)
-    inventory = guest_inventory(facts)
+    members = facts.membership
+    inventory = facts.guest_inventory
     outside_node = next((candidate for candidate in inventory.outside_hosts if tuple(on) == (candidate.name,)), None)
     inventory = outside_node.inventory if outside_node else inventory
     owners = Membership((), ()) if outside_node else members
@@ -111,12 +110,12 @@ def match_guests(
     return MatchedGuests(inventory, guests, outside_guests, findings, unclear)
 
 
-def unread_guest_list(facts: ClusterFacts, error: type[Refused] = Refused) -> Refused:
+def unread_guest_list(facts: Cluster, error: type[Refused] = Refused) -> Refused:
     """Return the *error* for a selector that matches nothing because no node has returned the list of guests."""
     sources = (
         (node, seen)
         for node in facts.responding_nodes
-        for seen in (node.has(GUEST_CONFIGS) and node[GUEST_CONFIGS].files, node.guests_owned)
+        for seen in (node.has(GUEST_CONFIGS) and node[GUEST_CONFIGS].files, node.known_guests)
     )
     causes = (
         f"{seen.source} on {node.name}: {seen.problem.message}" for node, seen in sources if seen and seen.problem
@@ -134,7 +133,7 @@ def _only_outside(error: SelectorError, guest: Guest) -> SelectorError:
 
 
 def matching_outside_guests(
-    facts: ClusterFacts, selector: Selector, inventory: GuestInventory, on: Sequence[str]
+    facts: Cluster, selector: Selector, inventory: GuestInventory, on: Sequence[str]
 ) -> tuple[Guest, ...]:
     """Return the matching guests of nodes outside the cluster, grouped by node."""
     found: list[Guest] = []
@@ -149,16 +148,16 @@ def matching_outside_guests(
     return tuple(found)
 
 
-def selector_scope(facts: ClusterFacts, inventory: GuestInventory) -> SelectorScope:
+def selector_scope(facts: Cluster, inventory: GuestInventory) -> SelectorScope:
     """Return what a selector can refer to: the guests, and all node and pool names."""
     nodes = [(node.pve_name, node.name) for node in facts.nodes]
-    nodes += [(peer.name, peer.name) for peer in membership(facts).peers]
+    nodes += [(peer.name, peer.name) for peer in facts.membership.peers]
     nodes += [(guest.node, guest.node) for guest in inventory.guests]
     nodes += [(node.name, node.name) for node in facts.nodes]
     return SelectorScope(tuple(map(_candidate, inventory.guests)), nodes, inventory.pools)
 
 
-def guest_list(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> GuestListReport:
+def guest_list(facts: Cluster, selector: Selector, on: Sequence[str] = ()) -> GuestListReport:
     """Return the report of ``guest.list``. Arguments and errors are as for :func:`match_guests`."""
     chosen = match_guests(facts, selector, on, for_listing=True)
     listed = {(guest.node, guest.vmid) for guest in (*chosen.guests, *chosen.outside)}
@@ -194,7 +193,7 @@ def _candidate(guest: Guest) -> Candidate:
     )
 
 
-def _row(facts: ClusterFacts, guest: Guest) -> ListedGuest:
+def _row(facts: Cluster, guest: Guest) -> ListedGuest:
     conf = guest.conf
     state, detail = displayed_state(facts, guest.node, guest.vmid, guest.state)
     return ListedGuest(
@@ -211,7 +210,7 @@ def _row(facts: ClusterFacts, guest: Guest) -> ListedGuest:
         pool=guest.pool,
         lock=guest.lock,
         template=conf.get("template") == "1" if conf else None,
-        ha_managed=guest.ha_managed,
+        ha_managed=guest.ha_managed.value,
         snapshots=len(conf.snapshots) if conf else None,
         outside=guest.outside,
     )

@@ -16,7 +16,6 @@ from parsers.storage_cfg import Storage
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.naming import base_name, format_of
 from pvefleet.core.storage.types import Backend, backend_of, is_local, is_local_zfs
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
@@ -24,7 +23,8 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.placement.volume_fit import has_volume
 from pvefleet.model.advice.advice_facts import with_advice_facts
-from pvefleet.model.replicas.jobs import ReplicationView, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.replicas.target_only import pool_of
 from pvefleet.model.replicas.unsalvaged import job_to
 from pvefleet.model.replicas.volumes import dataset_of, first_volume, is_volume, refers_to
@@ -81,12 +81,12 @@ def volume_name(volume: str) -> str:
     return base_name(volume.partition(":")[2])
 
 
-def old_volumes(facts: ClusterFacts, vmid: int, node: str) -> OldVolumes:
+def old_volumes(facts: Cluster, vmid: int, node: str) -> OldVolumes:
     """Return what the restored guest has left on *node*. That is nothing for any other guest or node."""
     if not (recorded := owed.left_volumes(facts, vmid, node)):
         return OldVolumes(vmid, node)
     facts = with_advice_facts(facts)
-    view = replication_view(facts)
+    view = facts.replication
     if not view.storages.is_read:
         return OldVolumes(vmid, node, unknown=recorded)
     to_salvage, kept, unknown = list[str](), list[str](), list[str]()
@@ -119,7 +119,7 @@ def _candidates(
             yield volume, storage
 
 
-def _exists(facts: ClusterFacts, node: str, volume: str, storage: Storage) -> bool | None:
+def _exists(facts: Cluster, node: str, volume: str, storage: Storage) -> bool | None:
     """Return None if that is unknown. A dataset is looked up in the listing that the salvage of replicas uses."""
     if not is_local_zfs(storage):
         return has_volume(facts, node, volume)

@@ -14,7 +14,6 @@ from collections.abc import Iterator, Mapping
 from typing import TypeVar
 
 from pvefleet.facts.agent.boot_records import TASK_HISTORY, TaskHistory
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
 from pvefleet.facts.guests.listing import GUESTS
@@ -25,11 +24,9 @@ from pvefleet.facts.section import ParsedSection
 from pvefleet.features.guests.backup.hold_program import REPLACING_HOLDER
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.identity import identity_of, is_another_guest
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.membership import quorate_nodes
-from pvefleet.model.names import node_names
 
 READS = frozenset({HELD_GUESTS, OWED_STARTS, GUESTS, GUEST_CONFIGS, TASK_HISTORY})
 """Without the last two, a reused VMID or a guest that has run in the meantime is not recognized."""
@@ -43,7 +40,7 @@ _MIGRATION_TASKS = ("qmigrate", "vzmigrate")
 _T = TypeVar("_T")
 
 
-def owed_guests(facts: ClusterFacts) -> Seen[Mapping[int, HeldGuest | OwedStart]]:
+def owed_guests(facts: Cluster) -> Seen[Mapping[int, HeldGuest | OwedStart]]:
     """Return what each guest is owed. A held guest's start waits for the release."""
     starts, holds = owed_starts(facts), held_guests(facts)
     owed: Mapping[int, HeldGuest | OwedStart] | None = None
@@ -53,7 +50,7 @@ def owed_guests(facts: ClusterFacts) -> Seen[Mapping[int, HeldGuest | OwedStart]
 
 
 @cached_per_facts
-def held_guests(facts: ClusterFacts) -> Seen[Mapping[int, HeldGuest]]:
+def held_guests(facts: Cluster) -> Seen[Mapping[int, HeldGuest]]:
     """Return the held guests by VMID."""
     recorded = _record(facts, HELD_GUESTS)
     if not recorded.or_none:
@@ -63,13 +60,13 @@ def held_guests(facts: ClusterFacts) -> Seen[Mapping[int, HeldGuest]]:
 
 
 @cached_per_facts
-def ended_holds(facts: ClusterFacts) -> Mapping[int, HeldGuest]:
+def ended_holds(facts: Cluster) -> Mapping[int, HeldGuest]:
     """Return the recorded holds whose guest is gone. The guest of an unfinished restore is still expected."""
     holds = _record(facts, HELD_GUESTS).or_else({})
     return {vmid: hold for vmid, hold in holds.items() if hold.by != REPLACING_HOLDER and _is_gone(facts, hold)}
 
 
-def recorded_starts(facts: ClusterFacts) -> Seen[Mapping[int, OwedStart]]:
+def recorded_starts(facts: Cluster) -> Seen[Mapping[int, OwedStart]]:
     """Return the record of starts, including the starts that are no longer owed."""
     record = _record(facts, OWED_STARTS)
     if not record.is_read:
@@ -78,7 +75,7 @@ def recorded_starts(facts: ClusterFacts) -> Seen[Mapping[int, OwedStart]]:
 
 
 @cached_per_facts
-def owed_starts(facts: ClusterFacts) -> Seen[Mapping[int, OwedStart]]:
+def owed_starts(facts: Cluster) -> Seen[Mapping[int, OwedStart]]:
     """Return the guests that should be running and are not known to have run since."""
     recorded = recorded_starts(facts)
     if not recorded.or_none:
@@ -95,13 +92,13 @@ def owed_starts(facts: ClusterFacts) -> Seen[Mapping[int, OwedStart]]:
 
 
 @cached_per_facts
-def owed_failbacks(facts: ClusterFacts) -> Mapping[int, str]:
+def owed_failbacks(facts: Cluster) -> Mapping[int, str]:
     """Return the former node of each guest that a failover or a restore has moved. A migration ends the failback."""
     moved = [entry for entry in _record(facts, OWED_STARTS).or_else({}).values() if entry.home != entry.target]
     if not moved:
         return {}
-    names = node_names(facts).inventory_names
-    guests, migrated = guests_by_vmid(with_advice_facts(facts)), _last_migrations(facts)
+    names = facts.names.inventory_names
+    guests, migrated = with_advice_facts(facts).guests_by_vmid, _last_migrations(facts)
     found = {}
     for entry in moved:
         is_on_target = entry.vmid in guests and guests[entry.vmid].node == names.get(entry.target)
@@ -111,7 +108,7 @@ def owed_failbacks(facts: ClusterFacts) -> Mapping[int, str]:
     return found
 
 
-def was_restored_from(facts: ClusterFacts, vmid: int, node: str) -> bool:
+def was_restored_from(facts: Cluster, vmid: int, node: str) -> bool:
     """Check that the guest was restored elsewhere while its *node* was down, even if it has migrated since."""
     entry = _record(facts, OWED_STARTS).or_else({}).get(vmid)
     if entry is None or not entry.is_restored:
@@ -120,32 +117,32 @@ def was_restored_from(facts: ClusterFacts, vmid: int, node: str) -> bool:
     return is_home and not _is_gone(facts, entry)
 
 
-def left_volumes(facts: ClusterFacts, vmid: int, node: str) -> tuple[str, ...]:
+def left_volumes(facts: Cluster, vmid: int, node: str) -> tuple[str, ...]:
     """Return the IDs of the local volumes that such a guest had on *node*."""
     return _record(facts, OWED_STARTS).value[vmid].volumes if was_restored_from(facts, vmid, node) else ()
 
 
-def may_have_migrated(facts: ClusterFacts, vmid: int, node: str, *, since: float) -> bool:
+def may_have_migrated(facts: Cluster, vmid: int, node: str, *, since: float) -> bool:
     """Check that the guest has migrated after *since*, or that the task history of its *node* cannot rule that out."""
     is_known = any(name == node and history.complete_since <= since for name, _, history in _task_histories(facts))
     return not is_known or _last_migrations(facts).get(str(vmid), 0) > since
 
 
 @cached_per_facts
-def _last_migrations(facts: ClusterFacts) -> Mapping[str, int]:
+def _last_migrations(facts: Cluster) -> Mapping[str, int]:
     tasks = (task for _, _, history in _task_histories(facts) for task in history.tasks)
     migrations = (task.upid for task in tasks if task.succeeded and task.upid.type in _MIGRATION_TASKS)
     return {upid.id: upid.starttime for upid in sorted(migrations, key=lambda upid: upid.starttime)}
 
 
-def may_have_run(facts: ClusterFacts, start: OwedStart) -> bool:
+def may_have_run(facts: Cluster, start: OwedStart) -> bool:
     """Return whether the task history of the guest's node is unread, or too short to show that the start was met."""
-    guest = guests_by_vmid(with_advice_facts(facts)).get(start.vmid)
+    guest = with_advice_facts(facts).guests_by_vmid.get(start.vmid)
     histories = (history for node, _, history in _task_histories(facts) if guest and node == guest.node)
     return not any(history.complete_since <= start.since for history in histories)
 
 
-def stopped_after_start(facts: ClusterFacts, since: Mapping[str, float]) -> frozenset[int]:
+def stopped_after_start(facts: Cluster, since: Mapping[str, float]) -> frozenset[int]:
     """Return the guests that were started and stopped again in their node's current boot, after its *since*."""
     stopped: set[str] = set()
     for node, machine, history in _task_histories(facts):
@@ -162,49 +159,49 @@ def stopped_after_start(facts: ClusterFacts, since: Mapping[str, float]) -> froz
     return frozenset(int(vmid) for vmid in stopped if vmid.isdecimal())
 
 
-def _record(facts: ClusterFacts, section: ParsedSection[Seen[_T]]) -> Seen[_T]:
+def _record(facts: Cluster, section: ParsedSection[Seen[_T]]) -> Seen[_T]:
     """Return a record in /etc/pve. Without quorum, any member's copy is used."""
     # A host that is not a member yet has an empty record of its own.
     members = [node for node in facts.responding_nodes if node.conf_cluster_file.or_none]
-    copies = [node[section] for node in quorate_nodes(facts) or members or facts.responding_nodes]
+    copies = [node[section] for node in facts.quorate_nodes or members or facts.responding_nodes]
     unread: Seen[_T] = copies[0] if copies else Seen.derived("/etc/pve", None)
     return next((copy for copy in copies if copy.is_read), unread)
 
 
-def _is_gone(facts: ClusterFacts, record: HeldGuest | OwedStart) -> bool:
+def _is_gone(facts: Cluster, record: HeldGuest | OwedStart) -> bool:
     """Return whether the guest is known to be destroyed, even if another guest has its VMID now."""
     facts = with_advice_facts(facts)
-    guest = guests_by_vmid(facts).get(record.vmid)
+    guest = facts.guests_by_vmid.get(record.vmid)
     if guest is None:
-        return guest_inventory(facts).known
+        return facts.guest_inventory.known
     return guest.conf is not None and is_another_guest(record.identity, identity_of(guest.type, guest.conf))
 
 
-def _stays_off(facts: ClusterFacts, start: OwedStart) -> bool:
+def _stays_off(facts: Cluster, start: OwedStart) -> bool:
     """Return whether a guest that had no configuration has one now, which does not ask for a start."""
-    guest = guests_by_vmid(with_advice_facts(facts)).get(start.vmid) if start.event == WITHOUT_CONFIG else None
+    guest = with_advice_facts(facts).guests_by_vmid.get(start.vmid) if start.event == WITHOUT_CONFIG else None
     return guest is not None and guest.conf is not None and (guest.conf.get("onboot") != "1" or guest.is_template)
 
 
-def _is_past(facts: ClusterFacts, start: OwedStart) -> bool:
+def _is_past(facts: Cluster, start: OwedStart) -> bool:
     """Return whether a failover's guest has moved on, and the task history no longer reaches back to the failover.
 
     A failover records the start before it makes it. Only a failback removes that record, and a migration does not.
     """
-    guest = guests_by_vmid(with_advice_facts(facts)).get(start.vmid) if start.by == "guest.failover" else None
+    guest = with_advice_facts(facts).guests_by_vmid.get(start.vmid) if start.by == "guest.failover" else None
     if guest is None or any(node.name == guest.node and node.pve_name == start.target for node in facts.nodes):
         return False
     return any(history.complete_since > start.since for _, _, history in _task_histories(facts))
 
 
-def _has_run(facts: ClusterFacts, start: OwedStart) -> bool:
-    guest = guests_by_vmid(with_advice_facts(facts)).get(start.vmid)
+def _has_run(facts: Cluster, start: OwedStart) -> bool:
+    guest = with_advice_facts(facts).guests_by_vmid.get(start.vmid)
     is_running = guest is not None and guest.state is GuestState.RUNNING
     return is_running or _last_known_runs(facts).get(str(start.vmid), 0) >= start.since
 
 
 @cached_per_facts
-def _last_known_runs(facts: ClusterFacts) -> Mapping[str, int]:
+def _last_known_runs(facts: Cluster) -> Mapping[str, int]:
     """Return when each guest was last started or stopped. A stop before the boot may be part of a node's shutdown."""
     times: dict[str, int] = {}
     for _, machine, history in _task_histories(facts):
@@ -215,7 +212,7 @@ def _last_known_runs(facts: ClusterFacts) -> Mapping[str, int]:
     return times
 
 
-def _task_histories(facts: ClusterFacts) -> Iterator[tuple[str, Machine, TaskHistory]]:
+def _task_histories(facts: Cluster) -> Iterator[tuple[str, Machine, TaskHistory]]:
     """Yield the name, the clock and the tasks of each node for which they were read."""
     for node in with_advice_facts(facts).responding_nodes:
         machine, seen = node.machine.or_none, node.get(TASK_HISTORY)

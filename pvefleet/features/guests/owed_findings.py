@@ -10,12 +10,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.held_guests import START_OWED
 from pvefleet.core.findings.rescue import FAIL_OVER
 from pvefleet.core.formatting import selector_for
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.owed_starts import OwedStart
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup.hold_findings import held_guest_findings
 from pvefleet.features.guests.steps.gates import format_vmids
-from pvefleet.model.guests.inventory import guests_by_vmid
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.last_shutdown import pending_start_findings
 
 _NODE_UNREACHABLE = (
@@ -25,7 +24,7 @@ _NODE_UNREACHABLE = (
 )
 
 
-def owed_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def owed_guest_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield one finding for the owed starts of each node, and the findings about holds.
 
     A hold may wait for a decision, so the starts that can be made at once come before it.
@@ -36,12 +35,12 @@ def owed_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     yield from (finding for finding in starts if not facts.responding_node(finding.subject))
 
 
-def _start_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _start_findings(facts: Cluster) -> Iterator[Finding]:
     starts = [start for start in owed.owed_guests(facts).or_else({}).values() if isinstance(start, OwedStart)]
     # After another shutdown, cluster.start also starts these guests.
     if not starts or any(pending_start_findings(facts)):
         return
-    guests, by_node = guests_by_vmid(facts), dict[str, list[OwedStart]]()
+    guests, by_node = facts.guests_by_vmid, dict[str, list[OwedStart]]()
     for start in sorted(starts, key=lambda start: start.vmid):
         if start.vmid in guests:
             by_node.setdefault(guests[start.vmid].node, []).append(start)
@@ -49,7 +48,7 @@ def _start_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield _start_finding(facts, node, own)
 
 
-def _start_finding(facts: ClusterFacts, node: str, starts: list[OwedStart]) -> Finding:
+def _start_finding(facts: Cluster, node: str, starts: list[OwedStart]) -> Finding:
     vmids, is_reachable = [start.vmid for start in starts], facts.responding_node(node) is not None
     evidence = list(dict.fromkeys(f"left out by {start.by}: {start.reason}" for start in starts))
     if is_reachable and (unsure := [start.vmid for start in starts if owed.may_have_run(facts, start)]):

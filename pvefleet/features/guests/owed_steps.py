@@ -9,10 +9,10 @@ from functools import partial
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, OnResume
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.owed_starts import OWED_STARTS, RECORD
 from pvefleet.features.guests.owed_program import LOCKS
 from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
@@ -100,7 +100,7 @@ def _step(
     )
 
 
-def _are_recorded(facts: ClusterFacts, *, node: str, vmids: Sequence[int], event: str) -> Verdict:
+def _are_recorded(facts: Cluster, *, node: str, vmids: Sequence[int], event: str) -> Verdict:
     starts = facts.node(node)[OWED_STARTS].or_none
     if starts is None:
         return _UNREAD
@@ -108,7 +108,7 @@ def _are_recorded(facts: ClusterFacts, *, node: str, vmids: Sequence[int], event
     return unmet(f"no start is recorded for {format_vmids(pending)}") if pending else MET
 
 
-def _is_restore_recorded(facts: ClusterFacts, *, node: str, vmid: int, home: str, event: str) -> Verdict:
+def _is_restore_recorded(facts: Cluster, *, node: str, vmid: int, home: str, event: str) -> Verdict:
     starts = facts.node(node)[OWED_STARTS].or_none
     if starts is None:
         return _UNREAD
@@ -117,7 +117,7 @@ def _is_restore_recorded(facts: ClusterFacts, *, node: str, vmid: int, home: str
     return MET if is_recorded else unmet(f"the former node of guest {vmid} is not recorded")
 
 
-def _are_forgotten(facts: ClusterFacts, *, node: str, vmids: Sequence[int], with_failback: bool = False) -> Verdict:
+def _are_forgotten(facts: Cluster, *, node: str, vmids: Sequence[int], with_failback: bool = False) -> Verdict:
     starts = facts.node(node)[OWED_STARTS].or_none
     if starts is None:
         return _UNREAD

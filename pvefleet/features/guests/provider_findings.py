@@ -10,15 +10,13 @@ from pvefleet.core.findings.drain import REBOOT_LOSES_QUORUM, STORAGE_GOES_DOWN
 from pvefleet.core.findings.drill import STORAGE_LOST_WITH_NODE
 from pvefleet.core.findings.totem import QUORUM_WOULD_BE_LOST
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.providers import Outage, keeps_quorum, outage_of
 from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model import cluster_health
 from pvefleet.model.advice.votes import missing_votes_fix
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import build_ha_model
 
 _MOVE_QNETD = (
     manual_step("Run the QNetd server on a host outside the cluster, and set up the QDevice again with that host"),
@@ -26,9 +24,9 @@ _MOVE_QNETD = (
 )
 
 
-def running_dependents(facts: ClusterFacts, outage: Outage, stopped: Collection[int] = ()) -> list[Guest]:
+def running_dependents(facts: Cluster, outage: Outage, stopped: Collection[int] = ()) -> list[Guest]:
     """Return the running guests that have a disk on a storage of *outage*, except the guests in *stopped*."""
-    guests = guest_inventory(facts).guests if outage.storages else ()
+    guests = facts.guests if outage.storages else ()
     return [
         guest
         for guest in guests
@@ -39,7 +37,7 @@ def running_dependents(facts: ClusterFacts, outage: Outage, stopped: Collection[
     ]
 
 
-def guest_stop_findings(facts: ClusterFacts, vmids: Collection[int]) -> Iterator[Finding]:
+def guest_stop_findings(facts: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
     """Yield the findings of a plan that stops or restarts the running guests *vmids*, in no particular order."""
     if vmids:
         outage = outage_of(facts, vmids=vmids)
@@ -47,7 +45,7 @@ def guest_stop_findings(facts: ClusterFacts, vmids: Collection[int]) -> Iterator
         yield from planned_quorum_findings(facts, outage)
 
 
-def guest_stop_impact(facts: ClusterFacts, vmids: Collection[int]) -> tuple[str, ...]:
+def guest_stop_impact(facts: Cluster, vmids: Collection[int]) -> tuple[str, ...]:
     """Return the line of such a plan that names the guests whose storage goes down."""
     return planned_storage_impact(running_dependents(facts, outage_of(facts, vmids=vmids))) if vmids else ()
 
@@ -64,14 +62,14 @@ def planned_storage_impact(dependents: Iterable[Guest]) -> tuple[str, ...]:
     return impact_line("disk I/O hangs or fails while the storage server is down", dependents)
 
 
-def planned_quorum_findings(facts: ClusterFacts, outage: Outage, nodes: Collection[str] = ()) -> Iterator[Finding]:
+def planned_quorum_findings(facts: Cluster, outage: Outage, nodes: Collection[str] = ()) -> Iterator[Finding]:
     """Yield a finding if a plan that takes down *nodes* loses quorum only because the QNetd server goes down too."""
     if outage.qdevice is None or not _needs_qdevice(facts, nodes):
         return
     message = f"the cluster would lose quorum: {outage.qdevice.describe('the QDevice')}, which goes down in this change"
     armed = [name for name in cluster_health.armed_nodes(facts) if name not in nodes]
     # HA arms the watchdog of each node to which it moves a resource.
-    resets_nodes = outage.qdevice.is_certain and bool(armed or (nodes and build_ha_model(facts).has_resources))
+    resets_nodes = outage.qdevice.is_certain and bool(armed or (nodes and facts.ha.has_resources))
     if resets_nodes:
         evidence = ("without quorum, the HA watchdog resets the remaining nodes",)
         yield QUORUM_WOULD_BE_LOST.finding(outage.qdevice.node, message, evidence, fix=_MOVE_QNETD)
@@ -79,7 +77,7 @@ def planned_quorum_findings(facts: ClusterFacts, outage: Outage, nodes: Collecti
         yield REBOOT_LOSES_QUORUM.finding(facts.cluster or "cluster", message, fix=_MOVE_QNETD)
 
 
-def lost_storage_findings(facts: ClusterFacts, outage: Outage, lost: Collection[str]) -> Iterator[Finding]:
+def lost_storage_findings(facts: Cluster, outage: Outage, lost: Collection[str]) -> Iterator[Finding]:
     """Yield a finding for each storage that the guests of other nodes would lose with the nodes *lost*."""
     dependents = [guest for guest in running_dependents(facts, outage) if guest.node not in lost]
     for storage, vmids in _by_storage(outage, dependents).items():
@@ -88,14 +86,14 @@ def lost_storage_findings(facts: ClusterFacts, outage: Outage, lost: Collection[
         yield STORAGE_LOST_WITH_NODE.finding(storage, message, affected=vmids, node=min(lost))
 
 
-def explain_lost_quorum(facts: ClusterFacts, outage: Outage, lost: Collection[str]) -> tuple[tuple[str, ...], Fix]:
+def explain_lost_quorum(facts: Cluster, outage: Outage, lost: Collection[str]) -> tuple[tuple[str, ...], Fix]:
     """Return the evidence and the fix for a loss of quorum without the nodes *lost*."""
     if outage.qdevice and _needs_qdevice(facts, lost):
         return (outage.qdevice.describe("the QDevice"),), _MOVE_QNETD
     return (), missing_votes_fix(facts, *lost)
 
 
-def _needs_qdevice(facts: ClusterFacts, lost: Collection[str]) -> bool:
+def _needs_qdevice(facts: Cluster, lost: Collection[str]) -> bool:
     return keeps_quorum(facts, lost, has_qdevice=True) and not keeps_quorum(facts, lost, has_qdevice=False)
 
 

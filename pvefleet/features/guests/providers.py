@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -13,13 +12,10 @@ from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.section import Section
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.membership import membership, newest_corosync_conf
-from pvefleet.model.names import node_names
 from pvefleet.model.quorum.state import quorum_row
 from pvefleet.model.quorum.votes import has_configured_quorum
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.volumes import disk_volumes
 from pvefleet.model.storage_providers import HostIndex, Provider, is_replicated_by_nodes, storage_providers
 
@@ -70,22 +66,22 @@ def disk_storages(guest: Guest) -> set[str]:
 
 
 @cached_per_facts
-def current_providers(facts: ClusterFacts) -> Providers:
+def current_providers(facts: Cluster) -> Providers:
     """Return the providers, from :data:`READS`.
 
     A guest that is stopped and stays stopped provides nothing. It may be an old copy of the real server.
     """
-    guests = [guest for guest in guest_inventory(facts).guests if _is_in_service(guest)]
+    guests = [guest for guest in facts.guests if _is_in_service(guest)]
     return find_providers(facts, sorted(guests, key=lambda guest: guest.state is not GuestState.RUNNING))
 
 
-def find_providers(facts: ClusterFacts, guests: Iterable[Guest]) -> Providers:
+def find_providers(facts: Cluster, guests: Iterable[Guest]) -> Providers:
     """Return the providers among the nodes and *guests*."""
     candidates = ((Provider(guest.node, guest.vmid), guest.conf) for guest in guests if guest.conf)
     tables = (node[NEIGHBORS].or_else({}) for node in facts.responding_nodes)
     hosts = HostIndex(_node_hosts(facts), candidates, {entry for table in tables for entry in table.items()})
-    storages = replication_view(facts).storages.or_else({})
-    record = newest_corosync_conf(facts)
+    storages = facts.storages.or_else({})
+    record = facts.corosync_conf
     device = record.conf.qdevice if record else None
     return Providers(
         storages=storage_providers(storages, hosts),
@@ -97,13 +93,13 @@ def find_providers(facts: ClusterFacts, guests: Iterable[Guest]) -> Providers:
 def _is_in_service(guest: Guest) -> bool:
     if guest.conf is None or guest.is_template or guest.outside is not None:
         return False
-    return guest.state is not GuestState.STOPPED or bool(guest.ha_managed) or guest.conf.get("onboot") == "1"
+    return guest.state is not GuestState.STOPPED or guest.ha_managed.is_yes or guest.conf.get("onboot") == "1"
 
 
-def _node_hosts(facts: ClusterFacts) -> dict[str, set[str]]:
+def _node_hosts(facts: Cluster) -> dict[str, set[str]]:
     """Return the names and addresses of each node."""
-    hosts = {peer.name: {peer.name, *(address for _, address in peer.addresses)} for peer in membership(facts).peers}
-    names = node_names(facts)
+    hosts = {peer.name: {peer.name, *(address for _, address in peer.addresses)} for peer in facts.membership.peers}
+    names = facts.names
     for node in facts.nodes:
         networks = node[TRANSFER_NETWORKS].or_none
         hosts.setdefault(node.name, set()).update((node.pve_name, *(networks.addresses if networks else ())))
@@ -115,7 +111,7 @@ def _node_hosts(facts: ClusterFacts) -> dict[str, set[str]]:
 
 
 def outage_of(
-    facts: ClusterFacts, *, nodes: Collection[str] = (), vmids: Collection[int] = (), moved: Collection[int] = ()
+    facts: Cluster, *, nodes: Collection[str] = (), vmids: Collection[int] = (), moved: Collection[int] = ()
 ) -> Outage:
     """Return what goes down with *nodes* and the guests *vmids*. The guests *moved* leave those nodes while running.
 
@@ -126,7 +122,7 @@ def outage_of(
     def is_down(provider: Provider, outage: Outage) -> bool:
         if provider.vmid in vmids or (provider.node in nodes and provider.vmid not in moved):
             return True
-        return provider.vmid is not None and bool(outage.storages_of(guests_by_vmid(facts)[provider.vmid]))
+        return provider.vmid is not None and bool(outage.storages_of(facts.guests_by_vmid[provider.vmid]))
 
     outage = Outage({}, None)
     while True:
@@ -137,14 +133,14 @@ def outage_of(
     return Outage(storages, providers.qdevice if providers.qdevice and is_down(providers.qdevice, outage) else None)
 
 
-def keeps_quorum(facts: ClusterFacts, lost: Collection[str], *, has_qdevice: bool) -> bool:
+def keeps_quorum(facts: Cluster, lost: Collection[str], *, has_qdevice: bool) -> bool:
     """Return whether the remaining nodes would be quorate without *lost*. True if the votes are unknown.
 
     *has_qdevice* is false if the QNetd server goes down too.
     """
-    if facts.is_config_only and (record := newest_corosync_conf(facts)):
+    if facts.is_config_only and (record := facts.corosync_conf):
         return has_configured_quorum(record.conf, lost, has_qdevice=has_qdevice)
-    members = membership(facts)
+    members = facts.membership
     row = quorum_row(facts, members)
     if row.total is None or row.needed is None or not members.main:
         return True

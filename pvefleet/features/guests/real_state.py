@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.machine_states import BUSY, MACHINE_STATES, RUNNING, MachineState
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 
 
-def machine_state(facts: ClusterFacts, node: str, vmid: int) -> MachineState | None:
+def machine_state(facts: Cluster, node: str, vmid: int) -> MachineState | None:
     """Return QEMU's state of a VM on *node*; None if the VM has no process there or MACHINE_STATES was not read."""
     states = facts.node(node)[MACHINE_STATES].or_none
     return states.vms.get(vmid) if states else None
 
 
-def displayed_state(facts: ClusterFacts, node: str, vmid: int, state: GuestState) -> tuple[GuestState, str]:
+def displayed_state(facts: Cluster, node: str, vmid: int, state: GuestState) -> tuple[GuestState, str]:
     """Return the state and its detail for a report. *state* is the state of the guest's process.
 
     Selectors and procedures keep using the state of the process: a paused VM still holds its memory and its disks.

@@ -21,7 +21,6 @@ from pvefleet.core.findings.guests import (
 )
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import (
@@ -38,8 +37,9 @@ from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
-from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.runs.last_shutdown import is_start_pending
 
 _CRASHED = frozenset({"internal-error", "guest-panicked", "watchdog"})
@@ -60,11 +60,11 @@ _START_AFTER_JOIN = (
 )
 
 
-def real_state_findings(facts: ClusterFacts, only: Collection[tuple[str, int]] | None = None) -> Iterator[Finding]:
+def real_state_findings(facts: Cluster, only: Collection[tuple[str, int]] | None = None) -> Iterator[Finding]:
     """Yield the findings about all guests, or *only* about these, each given as its node and its VMID."""
     for node in facts.responding_nodes:
         seen = node.get(MACHINE_STATES)
-        processes = node[GUESTS].processes.or_none
+        processes = node.guest_processes.or_none
         if seen is None or not seen.is_read:
             continue
         # The PID in a stale PID file may belong to another process by now.
@@ -82,7 +82,7 @@ def real_state_findings(facts: ClusterFacts, only: Collection[tuple[str, int]] |
                 yield _failed_start_finding(with_advice_facts(facts), node.name, start)
 
 
-def _failed_start_finding(facts: ClusterFacts, node: str, start: FailedStart) -> Finding:
+def _failed_start_finding(facts: Cluster, node: str, start: FailedStart) -> Finding:
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.guests.placement.prerequisites import why_start_fails
 
@@ -114,7 +114,7 @@ def _failed_start_finding(facts: ClusterFacts, node: str, start: FailedStart) ->
     return replace(ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence, fix=fix), failure=failure)
 
 
-def _failed_start_times(facts: ClusterFacts, node: str, vmid: int) -> list[float]:
+def _failed_start_times(facts: Cluster, node: str, vmid: int) -> list[float]:
     """Return when each start of the guest has failed since its last successful start."""
     recent, times = facts.node(node)[GUEST_TASKS].or_none, list[float]()
     for task in recent.tasks if recent else ():
@@ -123,14 +123,14 @@ def _failed_start_times(facts: ClusterFacts, node: str, vmid: int) -> list[float
     return times
 
 
-def missed_onboot_findings(facts: ClusterFacts, explained: Collection[int] = ()) -> Iterator[Finding]:
+def missed_onboot_findings(facts: Cluster, explained: Collection[int] = ()) -> Iterator[Finding]:
     """Yield a finding for the onboot guests of each node that nothing has tried to start since the boot or a join.
 
     The guests in *explained* have a finding that must be fixed first. So have lost quorum and a cluster shutdown.
     """
     for node in facts.responding_nodes:
         seen, resources = node.get(MACHINE_STATES), ha_resources(node)
-        states, processes = seen.or_none if seen else None, node[GUESTS].processes
+        states, processes = seen.or_none if seen else None, node.guest_processes
         if not (states and states.missed_guests and processes and processes.or_none) or resources is None:
             continue
         if is_start_pending(facts) or not is_pmxcfs_writable(facts, node=node.name).met:
@@ -147,26 +147,26 @@ def missed_onboot_findings(facts: ClusterFacts, explained: Collection[int] = ())
             yield ONBOOT_START_FAILED.finding(selector_for(vmids), message, fix=fix, affected=vmids)
 
 
-def ha_resources(node: NodeFacts) -> Sequence[HaResource] | None:
+def ha_resources(node: ClusterNode) -> Sequence[HaResource] | None:
     """Return the HA resources according to a node, from HA or else GUEST_CONFIGS; None if they are unknown."""
     ha_files = node[HA].files.or_none
     return ha_files.resources.or_none if ha_files else node[GUEST_CONFIGS].ha.or_none
 
 
-def _running_guests(facts: ClusterFacts) -> set[int]:
-    processes = (node[GUESTS].processes.or_none for node in facts.responding_nodes if node.has(GUESTS))
+def _running_guests(facts: Cluster) -> set[int]:
+    processes = (node.guest_processes.or_none for node in facts.responding_nodes if node.has(GUESTS))
     return {vmid for found in processes if found for vmid in found.running}
 
 
-def stopped_ha_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def stopped_ha_guest_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each guest that HA reports as started, although no node is running it.
 
     Lost quorum, a missing CRM master, an unresponsive LRM and disarmed HA have findings of their own.
     """
-    ha = build_ha_model(facts)
+    ha = facts.ha
     if not (ha.quorate and ha.has_active_master and ha.manager) or ha.manager.disarm:
         return
-    read = {node.name for node in facts.responding_nodes if node[GUESTS].processes.or_none}
+    read = {node.name for node in facts.responding_nodes if node.guest_processes.or_none}
     running = _running_guests(facts)
     working = {lrm.name for lrm in ha.lrms if lrm.quorate and lrm.is_fresh and lrm.name in read}
     for sid, resource in ha.resources.or_else({}).items():
@@ -229,9 +229,9 @@ def _unanswered_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator
         yield QMP_SOCKET_IN_USE.finding(node, message, affected=busy, guests=selector_for(busy))
 
 
-def _failed_onboot_starts(node: NodeFacts, states: MachineStates) -> list[FailedStart]:
+def _failed_onboot_starts(node: ClusterNode, states: MachineStates) -> list[FailedStart]:
     """Return the failed starts that nothing is going to retry: neither a waiting startall nor HA."""
-    processes = node[GUESTS].processes.or_none
+    processes = node.guest_processes.or_none
     resources = ha_resources(node)
     if processes is None or resources is None or states.startall_waiting:
         return []

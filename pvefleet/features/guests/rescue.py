@@ -19,7 +19,6 @@ from pvefleet.core.findings.rescue import failback_command, failover_command, sa
 from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests import ha_recoveries, old_volumes, owed
@@ -27,13 +26,11 @@ from pvefleet.features.guests.replicas.lost_disks import guests_without_disks
 from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import membership, quorate_nodes
 from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.replicas import unsalvaged
-from pvefleet.model.replicas.jobs import ReplicationView, effective_target, replication_view, template_vmids
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target, template_vmids
 from pvefleet.model.replicas.unreplicated import disable_command, displaced_guests
 
 if TYPE_CHECKING:
@@ -89,12 +86,12 @@ class RescuedGuest:
 
 
 @cached_per_facts
-def rescued_guests(facts: ClusterFacts) -> Mapping[int, RescuedGuest]:
+def rescued_guests(facts: Cluster) -> Mapping[int, RescuedGuest]:
     """Return the guests whose rescue is not complete, by VMID. Without quorum, their owners are unknown."""
     facts = with_advice_facts(facts)
-    if not quorate_nodes(facts):
+    if not facts.quorate_nodes:
         return {}
-    view, recorded = replication_view(facts), owed.owed_failbacks(facts)
+    view, recorded = facts.replication, owed.owed_failbacks(facts)
     homes = {**dict(_homes_by_job(facts, view)), **dict(_homes_by_black_box(facts, view)), **recorded}
     optional = {vmid: home for vmid, home in ha_recoveries.recovered_guests(facts) if vmid not in homes}
     if homes := homes | optional:
@@ -114,12 +111,12 @@ def rescued_guests(facts: ClusterFacts) -> Mapping[int, RescuedGuest]:
     return dict(sorted(found.items()))
 
 
-def _dead_nodes(facts: ClusterFacts) -> list[str]:
-    members = membership(facts)
+def _dead_nodes(facts: Cluster) -> list[str]:
+    members = facts.membership
     return [node.name for node in facts.nodes if not (node.responded or members.seen_by(node.name))]
 
 
-def _guests_on_dead_nodes(facts: ClusterFacts, view: ReplicationView) -> Iterator[RescuedGuest]:
+def _guests_on_dead_nodes(facts: Cluster, view: ReplicationView) -> Iterator[RescuedGuest]:
     confirmed = {proof.node for proof in facts.proofs if proof.suffices}
     for node in _dead_nodes(facts):
         staying = _ha_guests(facts) | template_vmids(facts)
@@ -129,13 +126,13 @@ def _guests_on_dead_nodes(facts: ClusterFacts, view: ReplicationView) -> Iterato
                 yield RescuedGuest(vmid, node, node, stage)
 
 
-def _homes_by_black_box(facts: ClusterFacts, view: ReplicationView) -> Iterator[tuple[int, str]]:
+def _homes_by_black_box(facts: Cluster, view: ReplicationView) -> Iterator[tuple[int, str]]:
     """Yield each guest that was last seen on a node that is down, and is elsewhere now, with that node."""
     for node in _dead_nodes(facts):
         yield from ((vmid, node) for vmid in last_seen_guests(facts, node) if view.node_of(vmid) not in ("", node))
 
 
-def _homes_by_job(facts: ClusterFacts, view: ReplicationView) -> Iterator[tuple[int, str]]:
+def _homes_by_job(facts: Cluster, view: ReplicationView) -> Iterator[tuple[int, str]]:
     """Yield each guest that has arrived on its owner without a migration, with the node that it came from."""
     targets = {effective_target(view, job) for job in view.jobs if not _has_succeeded(view, job)}
     for node in (node.name for node in facts.nodes if node.name in targets):
@@ -154,12 +151,12 @@ def _has_succeeded(view: ReplicationView, job: ReplicationJob) -> bool:
     return bool(state and state.last_sync) and job.target == effective_target(view, job)
 
 
-def _has_come_from(facts: ClusterFacts, job: ReplicationJob, node: str) -> bool:
+def _has_come_from(facts: Cluster, job: ReplicationJob, node: str) -> bool:
     """Check that the guest was on *node*, to which its *job* has not succeeded yet.
 
     The job may instead have lost its state, or lead to a third node that has only ever had a replica.
     """
-    view = replication_view(facts)
+    view = facts.replication
     others = [other for other in view.jobs_of(job.guest) if other is not job]
     if job.source == node:
         return True
@@ -175,9 +172,9 @@ def _has_come_from(facts: ClusterFacts, job: ReplicationJob, node: str) -> bool:
 
 
 @cached_per_facts
-def _volumes_on(facts: ClusterFacts, node: str) -> Mapping[int, Mapping[str, frozenset[str]]]:
+def _volumes_on(facts: Cluster, node: str) -> Mapping[int, Mapping[str, frozenset[str]]]:
     """Return the replication snapshots on *node* by VMID and volume name, including those of salvaged volumes."""
-    member, found = replication_view(facts).owners.get(node), dict[int, dict[str, frozenset[str]]]()
+    member, found = facts.replication.owners.get(node), dict[int, dict[str, frozenset[str]]]()
     for dataset, snapshots in ((member.replication_snapshots if member else None) or {}).items():
         name = dataset.rpartition("/")[2]
         vmid = name.partition("-disk-")[0].rpartition("-")[2]
@@ -186,7 +183,7 @@ def _volumes_on(facts: ClusterFacts, node: str) -> Mapping[int, Mapping[str, fro
     return found
 
 
-def _has_booted_since(facts: ClusterFacts, node: str, snapshots: Collection[str]) -> bool:
+def _has_booted_since(facts: Cluster, node: str, snapshots: Collection[str]) -> bool:
     machine, newest = (
         facts.node(node).machine.or_none,
         max((replication_time_of(name) or 0 for name in snapshots), default=0),
@@ -194,14 +191,14 @@ def _has_booted_since(facts: ClusterFacts, node: str, snapshots: Collection[str]
     return machine is not None and 0 < newest < machine.clock - machine.uptime
 
 
-def _stage_after_move(facts: ClusterFacts, vmid: int, home: str, *, is_recorded: bool) -> Stage:
+def _stage_after_move(facts: Cluster, vmid: int, home: str, *, is_recorded: bool) -> Stage:
     if vmid in owed.owed_starts(facts).or_else(()):
         return Stage.MOVED
     if _is_member(facts, home):
         has_old_data = (vmid, home) in _unsalvaged(facts) or old_volumes.old_volumes(facts, vmid, home).needs_salvage
         return Stage.BACK if has_old_data else Stage.SAVED
     # Without a record, a start cannot be discarded. It is therefore advised only until the node is back.
-    guest = guests_by_vmid(facts).get(vmid)
+    guest = facts.guests_by_vmid.get(vmid)
     if is_recorded or guest is None or guest.state is not GuestState.STOPPED:
         return Stage.RUNNING
     is_waiting = _may_have_been_running(facts, guest, home) and vmid not in _ha_guests(facts)
@@ -209,12 +206,12 @@ def _stage_after_move(facts: ClusterFacts, vmid: int, home: str, *, is_recorded:
 
 
 @cached_per_facts
-def _ha_guests(facts: ClusterFacts) -> frozenset[int]:
-    resources = build_ha_model(facts).resources.or_else({}).values()
+def _ha_guests(facts: Cluster) -> frozenset[int]:
+    resources = facts.ha.resources.or_else({}).values()
     return frozenset(resource.vmid for resource in resources if resource.state != "ignored")
 
 
-def _may_have_been_running(facts: ClusterFacts, guest: Guest, node: str) -> bool:
+def _may_have_been_running(facts: Cluster, guest: Guest, node: str) -> bool:
     last = _last_seen(facts, node).get(guest.vmid)
     return not guest.is_template and (last is None or last.was_running or last.state != "stopped")
 
@@ -222,16 +219,16 @@ def _may_have_been_running(facts: ClusterFacts, guest: Guest, node: str) -> bool
 _last_seen = cached_per_facts(last_seen_guests)
 
 
-def _is_member(facts: ClusterFacts, node: str) -> bool:
-    return any(member.name == node for member in quorate_nodes(facts))
+def _is_member(facts: Cluster, node: str) -> bool:
+    return any(member.name == node for member in facts.quorate_nodes)
 
 
-def _were_volumes_read(facts: ClusterFacts) -> bool:
+def _were_volumes_read(facts: Cluster) -> bool:
     return all(ZFS in node.sections for node in facts.responding_nodes)
 
 
 @cached_per_facts
-def _unsalvaged(facts: ClusterFacts) -> frozenset[tuple[int, str]]:
+def _unsalvaged(facts: Cluster) -> frozenset[tuple[int, str]]:
     """Return each guest and member node that has its unreplicated data, or whose volumes were not compared."""
     if _were_volumes_read(facts):
         return frozenset(unsalvaged.unsalvaged_findings(facts))
@@ -263,13 +260,13 @@ def start_command(vmids: Collection[int]) -> TaskCall:
     return TaskCall("guest.start", selector_for(list(vmids)))
 
 
-def moved_guests(facts: ClusterFacts, home: str = "") -> list[RescuedGuest]:
+def moved_guests(facts: Cluster, home: str = "") -> list[RescuedGuest]:
     """Return the rescued guests that have left the node *home*, or any failed node."""
     guests = rescued_guests(facts).values()
     return [guest for guest in guests if guest.node != guest.home and home in ("", guest.home)]
 
 
-def rescue_advice(facts: ClusterFacts, home: str = "") -> Fix:
+def rescue_advice(facts: Cluster, home: str = "") -> Fix:
     """Return the steps for the guests that have left *home*, or any failed node. The last is the next command."""
     guests = moved_guests(facts, home)
     if not guests:
@@ -282,7 +279,7 @@ def rescue_advice(facts: ClusterFacts, home: str = "") -> Fix:
     for node in sorted({guest.home for guest in guests if not _is_member(facts, guest.home)}):
         vmids = [guest.vmid for guest in guests if guest.home == node]
         condition = f"when {node} is back"
-        if any(replication_view(facts).jobs_of(vmid) or owed.left_volumes(facts, vmid, node) for vmid in vmids):
+        if any(facts.replication.jobs_of(vmid) or owed.left_volumes(facts, vmid, node) for vmid in vmids):
             later.append(pvefleet_step("save its unreplicated data", salvage_command(node), condition=condition))
             later.append(pvefleet_step("then fail back the guests", failback_command(node)))
         else:
@@ -295,12 +292,12 @@ def advice_after_run(outcome: Outcome[Any], home: str = "") -> Fix:
     return rescue_advice(outcome.observe(READS), home) if outcome.observe else ()
 
 
-def owed_a_start(facts: ClusterFacts, node: str, vmids: Iterable[int]) -> tuple[int, ...] | None:
+def owed_a_start(facts: Cluster, node: str, vmids: Iterable[int]) -> tuple[int, ...] | None:
     """Return the guests of the failed *node* that were running, or may have been.
 
     Return None if the record of owed starts is unreadable, so that a failover does not wait for it.
     """
     if not owed.recorded_starts(facts).is_read:
         return None
-    guests, held = guests_by_vmid(facts), owed.held_guests(facts).or_else({})
+    guests, held = facts.guests_by_vmid, owed.held_guests(facts).or_else({})
     return tuple(vmid for vmid in vmids if vmid not in held and _may_have_been_running(facts, guests[vmid], node))

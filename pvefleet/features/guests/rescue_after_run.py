@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests import rescue
+from pvefleet.model.cluster import Cluster
 
 
 def rescue_command(
-    observe: Callable[[Reads], ClusterFacts], nodes: Collection[str], down: Collection[str]
+    observe: Callable[[Reads], Cluster], nodes: Collection[str], down: Collection[str]
 ) -> TaskCall | None:
     """Return the next command for the guests of the run's *nodes*, or an empty string if none is being rescued.
 

@@ -18,15 +18,15 @@ from pvefleet.core.findings.rescue import (
 )
 from pvefleet.core.formatting import listed
 from pvefleet.facts.advice_needs import RECENT_BOOT_SECONDS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.old_volumes import old_volumes
 from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, rescued_guests, start_command
 from pvefleet.features.guests.steps.gates import format_vmids
-from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.unreplicated import begins_with_protection, protection_fix
 
 
-def failback_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def failback_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield one finding for each returned node whose guests are still on other nodes."""
     for home, guests in _by_returned_node(facts).items():
         vmids = [guest.vmid for guest in guests]
@@ -42,7 +42,7 @@ def failback_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield RECOVERED_BY_HA.finding(home, message, affected=vmids)
 
 
-def _by_returned_node(facts: ClusterFacts) -> Mapping[str, Sequence[RescuedGuest]]:
+def _by_returned_node(facts: Cluster) -> Mapping[str, Sequence[RescuedGuest]]:
     found: dict[str, list[RescuedGuest]] = {}
     for guest in moved_guests(facts):
         if guest.stage in (Stage.BACK, Stage.SAVED) and not guest.is_optional:
@@ -56,9 +56,9 @@ def _way_back(guests: Sequence[RescuedGuest]) -> Fix:
     return (FAIL_BACK, DISCARD_FAILBACK) if any(guest.by_failover for guest in guests) else (FAIL_BACK,)
 
 
-def advice_for_jobs(facts: ClusterFacts) -> Mapping[str, Fix]:
+def advice_for_jobs(facts: Cluster) -> Mapping[str, Fix]:
     """Return the way back for each job that replicates a rescued guest to its returned node, by job ID."""
-    view, found = replication_view(facts), {}
+    view, found = facts.replication, {}
     for finding in failback_findings(facts):
         for job in (job for vmid in finding.affected for job in view.jobs_of(int(vmid))):
             if effective_target(view, job) == finding.subject:
@@ -66,7 +66,7 @@ def advice_for_jobs(facts: ClusterFacts) -> Mapping[str, Fix]:
     return found
 
 
-def with_way_back(facts: ClusterFacts, finding: Finding, *, vmid: int, node: str) -> Finding:
+def with_way_back(facts: Cluster, finding: Finding, *, vmid: int, node: str) -> Finding:
     """Return the finding about the guest's unreplicated data on *node*, with the salvage of all rescued guests."""
     guest = rescued_guests(facts).get(vmid)
     is_rescued = guest is not None and (guest.home, guest.stage) == (node, Stage.BACK)
@@ -75,7 +75,7 @@ def with_way_back(facts: ClusterFacts, finding: Finding, *, vmid: int, node: str
     return finding
 
 
-def with_start_first(facts: ClusterFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
+def with_start_first(facts: Cluster, findings: Iterable[Finding]) -> Iterator[Finding]:
     """Add the start of the guests that have left a dead node to its advice. Only the protection of data comes first."""
     for finding in findings:
         guests = moved_guests(facts, finding.subject) if finding.code == NODE_DOWN else []

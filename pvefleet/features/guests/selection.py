@@ -7,11 +7,10 @@ from dataclasses import dataclass
 
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import count
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.listing import match_guests, unread_guest_list
 from pvefleet.features.guests.selector import parse
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,9 +32,7 @@ class SelectedGuests:
     outside: tuple[Guest, ...] = ()
 
 
-def select_guests(
-    facts: ClusterFacts, selector: str, on: Sequence[str], *, only_running: bool = False
-) -> SelectedGuests:
+def select_guests(facts: Cluster, selector: str, on: Sequence[str], *, only_running: bool = False) -> SelectedGuests:
     """Return the guests that *selector* selects on the nodes *on*, or on all nodes if *on* is empty."""
     chosen = match_guests(facts, parse(selector), on)
     astray = tuple(guest for guest in chosen.guests if guest.outside and guest.node not in on)
@@ -47,14 +44,14 @@ def select_guests(
     return SelectedGuests(tuple(wanted), templates, tuple(unclear), astray, chosen.outside)
 
 
-def require_guest_list(facts: ClusterFacts, error: type[Refused] = Refused) -> None:
+def require_guest_list(facts: Cluster, error: type[Refused] = Refused) -> None:
     """Raise *error* if no guest is known because the guest list was not read. That is not an empty selection."""
-    inventory = guest_inventory(facts)
+    inventory = facts.guest_inventory
     if not (inventory.known or inventory.guests):
         raise unread_guest_list(facts, error)
 
 
-def select_single_guest(facts: ClusterFacts, selector: str) -> Guest:
+def select_single_guest(facts: Cluster, selector: str) -> Guest:
     """Return the guest that *selector* selects. Raise a UsageError unless it selects exactly one."""
     guests = match_guests(facts, parse(selector)).guests
     require_guest_list(facts)

@@ -8,14 +8,13 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import GUEST_RUNS_OUTSIDE_CLUSTER, RUNS_ON_SEVERAL_NODES, RUNS_WITHOUT_CONF
 from pvefleet.core.findings.node_restore import GUEST_OPTIONS_MISSING
 from pvefleet.core.findings.unexplained_data import UNEXPLAINED_DISKS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.comparison.compare import VOLUME_READS, compare_with_config
 from pvefleet.features.guests.comparison.findings import discrepancy_findings, doubt_findings
 from pvefleet.features.guests.comparison.staleness import awaits_verification
 from pvefleet.features.guests.owed import held_guests
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guests_by_vmid
 
 READS: Reads = VOLUME_READS
 CODES: frozenset[str] = frozenset(
@@ -24,9 +23,9 @@ CODES: frozenset[str] = frozenset(
 """The codes of :func:`data_findings`. The subject of each is a VMID."""
 
 
-def data_findings(facts: ClusterFacts, vmids: Collection[int]) -> Iterator[Finding]:
+def data_findings(facts: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
     """Yield the unexplained disks, second instances and missing options of those guests that are not running yet."""
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     if stopped := {vmid for vmid in vmids if vmid in guests and guests[vmid].state is not GuestState.RUNNING}:
         yield from discrepancy_findings(facts, compare_with_config(facts), stopped)
     for vmid in sorted(stopped):
@@ -34,11 +33,11 @@ def data_findings(facts: ClusterFacts, vmids: Collection[int]) -> Iterator[Findi
             yield missing_options_finding(vmid, names)
 
 
-def missing_options(facts: ClusterFacts, vmid: int) -> tuple[str, ...]:
+def missing_options(facts: Cluster, vmid: int) -> tuple[str, ...]:
     """Return the options that a download has withheld from a held guest, and that have not been set again."""
     if not awaits_verification(facts, vmid):
         return ()
-    guest, names = guests_by_vmid(facts).get(vmid), held_guests(facts).value[vmid].missing_options
+    guest, names = facts.guests_by_vmid.get(vmid), held_guests(facts).value[vmid].missing_options
     return tuple(name for name in names if guest is None or guest.conf is None or guest.conf.get(name) is None)
 
 
@@ -48,13 +47,13 @@ def missing_options_finding(vmid: int, names: Sequence[str]) -> Finding:
     return GUEST_OPTIONS_MISSING.finding(str(vmid), message, affected=(vmid,))
 
 
-def blocking_doubt_findings(facts: ClusterFacts, vmids: Collection[int]) -> Iterator[Finding]:
+def blocking_doubt_findings(facts: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
     """Yield what could not be compared, as risks to accept, if a guest's configuration comes from a backup."""
     if any(awaits_verification(facts, vmid) for vmid in vmids):
         yield from doubt_findings(compare_with_config(facts).doubts)
 
 
-def doubt_notes(facts: ClusterFacts, reported: Collection[str] = ()) -> tuple[str, ...]:
+def doubt_notes(facts: Cluster, reported: Collection[str] = ()) -> tuple[str, ...]:
     """Return a line for a plan that says what could not be compared, except for the *reported* nodes.
 
     This does not block a start, because a storage may come up only with the guest that provides it.

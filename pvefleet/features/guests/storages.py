@@ -13,12 +13,10 @@ from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.snapshots import FREE_SPACE_UNKNOWN, STORAGE_NEARLY_FULL
 from pvefleet.core.storage.operations import snapshot_allocates_full_size
 from pvefleet.core.storage.types import is_shared
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.room import ROOM
 from pvefleet.features.guests.replicas.state import bytes_of
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.volumes import first_volume, is_volume, split_properties
 
 RamStates = Mapping[int, tuple[str, int]]
@@ -46,15 +44,15 @@ def ram_state_volumes(conf: GuestConf) -> frozenset[str]:
     return frozenset(filter(None, found))
 
 
-def shared_storages(facts: ClusterFacts, guest: Guest) -> tuple[str, ...]:
+def shared_storages(facts: Cluster, guest: Guest) -> tuple[str, ...]:
     """Return the shared storages that hold a guest's disks. *facts* must hold REPLICATION."""
-    known = replication_view(facts).storages.or_else({})
+    known = facts.storages.or_else({})
     used = storages_of(guest.conf) if guest.conf else frozenset[str]()
     return tuple(sorted(name for name in used if name in known and is_shared(known[name])))
 
 
 def full_storage_findings(
-    facts: ClusterFacts, guests: Iterable[Guest], *, percent: float, memory: RamStates | None = None
+    facts: Cluster, guests: Iterable[Guest], *, percent: float, memory: RamStates | None = None
 ) -> Iterator[Finding]:
     """Yield findings for the guests' storages that are more than *percent* full or whose usage is unknown.
 
@@ -68,7 +66,7 @@ def full_storage_findings(
 
 
 def guests_on_full_storage(
-    facts: ClusterFacts,
+    facts: Cluster,
     guests: Collection[Guest],
     *,
     percent: float,
@@ -102,7 +100,7 @@ def _used(guest: Guest, memory: RamStates) -> tuple[str, ...]:
 
 
 def _risks(
-    facts: ClusterFacts, guests: Iterable[Guest], percent: float, memory: RamStates
+    facts: Cluster, guests: Iterable[Guest], percent: float, memory: RamStates
 ) -> Mapping[tuple[str, str], _Risk]:
     """Return the risks for snapshots on these guests' storages, by node and storage.
 
@@ -117,7 +115,7 @@ def _risks(
     for node in facts.responding_nodes:
         if node.name not in used or not cluster_health.is_pmxcfs_writable(facts, node=node.name).met:
             continue
-        read = node[ROOM].storages.or_none
+        read = node.storage_states.or_none
         rows = {storage.name: storage for storage in read or ()}
         for name in sorted(used[node.name]):
             row, more = rows.get(name), new_bytes.get((node.name, name), 0)
@@ -134,9 +132,9 @@ def _risks(
     return found
 
 
-def _allocated_bytes(facts: ClusterFacts, guests: Iterable[Guest], memory: RamStates) -> Mapping[tuple[str, str], int]:
+def _allocated_bytes(facts: Cluster, guests: Iterable[Guest], memory: RamStates) -> Mapping[tuple[str, str], int]:
     """Return the bytes that the snapshots allocate, by node and storage. A shared storage sums up all nodes."""
-    known = replication_view(facts).storages.or_else({})
+    known = facts.storages.or_else({})
     sums: dict[tuple[str, str], int] = {}
     for guest in guests:
         for name, size in (*([memory[guest.vmid]] if guest.vmid in memory else ()), *_thick_disks(guest, known)):

@@ -27,7 +27,6 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
@@ -40,6 +39,7 @@ from pvefleet.features.guests.steps import guest_marks
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS, READS, PlacedGuest
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.checks import UNREACHABLE_BMC_CAUTION, needs_only_statement, needs_statement_for_bmc
 from pvefleet.model.verdict import MET, Verdict, unmet
 
@@ -138,11 +138,11 @@ class RemoveLock(Procedure[Premise]):
     def nothing_to_do_reason(self) -> str:
         return f"guest {self.guest} is not locked"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         guest = select_single_guest(facts, self.guest)
         yield from unlock_findings(facts, node=guest.node, vmid=guest.vmid, any_lock=self.any_lock)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         guest = select_single_guest(facts, self.guest)
         current = guest_marks.marked_guest(facts, node=guest.node, vmid=guest.vmid)
         if current is None or current.conf is None:
@@ -156,7 +156,7 @@ class RemoveLock(Procedure[Premise]):
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
         return (premise.place.vmid,)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         left = _LEFT_BEHIND.get(premise.lock)
         return (f"the interrupted operation may have left {left}",) if left else ()
 
@@ -215,23 +215,23 @@ def _newest_snapshot(conf: GuestConf | None) -> str:
     return max(complete, key=lambda snapshot: snapshot.snaptime or 0).name if complete else ""
 
 
-def _confirmed_down(facts: ClusterFacts) -> tuple[str, ...]:
+def _confirmed_down(facts: Cluster) -> tuple[str, ...]:
     return tuple(sorted(proof.node for proof in facts.proofs if proof.suffices))
 
 
-def _nodes_with_unknown_tasks(facts: ClusterFacts, owner: str) -> list[str]:
+def _nodes_with_unknown_tasks(facts: Cluster, owner: str) -> list[str]:
     read = {node.name for node in facts.nodes if node[GUEST_MARKS].tasks.is_read}
     known = read | (set(_confirmed_down(facts)) - {owner})
     return [name for name in possible_task_nodes(facts, owner) if name not in known]
 
 
-def are_all_tasks_known(facts: ClusterFacts, *, owner: str) -> Verdict:
+def are_all_tasks_known(facts: Cluster, *, owner: str) -> Verdict:
     """Check that every node in the cluster of *owner* has reported its running tasks, or is confirmed down."""
     unread = _nodes_with_unknown_tasks(facts, owner)
     return unmet(f"the task list of {', '.join(unread)} could not be read") if unread else MET
 
 
-def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int, any_lock: bool) -> Iterator[Finding]:
+def unlock_findings(facts: Cluster, *, node: str, vmid: int, any_lock: bool) -> Iterator[Finding]:
     """Yield findings for what blocks removing the guest's lock or makes it risky."""
     guest = guest_marks.marked_guest(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
@@ -271,7 +271,7 @@ def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int, any_lock: bool
         yield GUEST_INCOMPLETE.finding(str(vmid), message, node=node, program=PROGRAMS[guest.type])
 
 
-def _fix_for_unread_node(facts: ClusterFacts, name: str, causes: list[Finding], *, reads_evidence: bool) -> Fix:
+def _fix_for_unread_node(facts: Cluster, name: str, causes: list[Finding], *, reads_evidence: bool) -> Fix:
     """Return how to rule out a task on the node *name*. *causes* say why the node is not confirmed down."""
     if facts.find_node(name) is None:
         return _FIX_BY_HAND

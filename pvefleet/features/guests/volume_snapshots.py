@@ -8,10 +8,10 @@ from dataclasses import dataclass
 
 from pvefleet.core.storage.naming import Place, base_name, snapshot_pattern, snapshot_places
 from pvefleet.core.storage.types import Backend, type_named
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import VOLUMES, StorageVolumes
 from pvefleet.features.guests.volume_users import disk_name
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 
 RAM_STATE_NAME = re.compile(r"vm-([0-9]+)-state-([^/@]+)")
 """The name of a volume that holds a VM's RAM state. The groups are the VMID and the snapshot name."""
@@ -39,7 +39,7 @@ class DiskSnapshot:
         return base_name(self.path), self.name if self.inside else ""
 
 
-def storage_listings(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
+def storage_listings(facts: Cluster, node: str) -> tuple[StorageVolumes, ...]:
     """Return the listings of a node's storages, or none if they were not read."""
     member = facts.responding_node(node)
     return member[VOLUMES].or_else(()) if member else ()
@@ -51,7 +51,7 @@ def listed_places(listing: StorageVolumes) -> frozenset[Place]:
     return frozenset((*((base_name(path), "") for path in listing.names), *inside))
 
 
-def is_snapshot_listed(facts: ClusterFacts, node: str, volume: str, name: str) -> bool:
+def is_snapshot_listed(facts: Cluster, node: str, volume: str, name: str) -> bool:
     """Return whether *node* lists the snapshot *name* of the volume ID *volume*. False if VOLUMES was not read."""
     storage, _, path = volume.partition(":")
     listed = _places_by_storage(facts, node).get(storage)
@@ -59,7 +59,7 @@ def is_snapshot_listed(facts: ClusterFacts, node: str, volume: str, name: str) -
 
 
 @cached_per_facts
-def _places_by_storage(facts: ClusterFacts, node: str) -> Mapping[str, tuple[str, frozenset[Place]]]:
+def _places_by_storage(facts: Cluster, node: str) -> Mapping[str, tuple[str, frozenset[Place]]]:
     """Return the type and the contents of each listed storage."""
     return {listing.storage: (listing.type, listed_places(listing)) for listing in storage_listings(facts, node)}
 

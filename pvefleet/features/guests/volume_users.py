@@ -11,11 +11,10 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _FORMAT = re.compile(r"\.(?:raw|qcow2|vmdk|subvol)$")
@@ -27,15 +26,15 @@ def disk_name(volume: str) -> str:
     return _FORMAT.sub("", volume.rpartition("/")[2].rpartition(":")[2])
 
 
-def users_of(facts: ClusterFacts, volume: str) -> Sequence[Guest]:
+def users_of(facts: Cluster, volume: str) -> Sequence[Guest]:
     """Return the guests whose configuration has the name of *volume* in any section, also as a base or in a path."""
     return _users(facts).get(disk_name(volume), ())
 
 
 @cached_per_facts
-def _users(facts: ClusterFacts) -> Mapping[str, Sequence[Guest]]:
+def _users(facts: Cluster) -> Mapping[str, Sequence[Guest]]:
     users: dict[str, list[Guest]] = {}
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         for name in _names_in(guest.conf) if guest.conf else ():
             users.setdefault(name, []).append(guest)
     return users
@@ -53,7 +52,7 @@ def search_command(volume: str) -> str:
     return f"grep -rF --include='*.conf' {shlex.quote(disk_name(volume))} /etc/pve/nodes"
 
 
-def configs_are_complete(facts: ClusterFacts, *, node: str) -> Verdict:
+def configs_are_complete(facts: Cluster, *, node: str) -> Verdict:
     """Check that the configuration of every guest was read, that all copies agree, and that *node* is up to date."""
     if reason := _why_configs_incomplete(facts):
         return unmet(reason)
@@ -61,8 +60,8 @@ def configs_are_complete(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 @cached_per_facts
-def _why_configs_incomplete(facts: ClusterFacts) -> str:
-    inventory = guest_inventory(facts)
+def _why_configs_incomplete(facts: Cluster) -> str:
+    inventory = facts.guest_inventory
     if not inventory.known:
         return "the guests could not be listed"
     if unread := next((guest for guest in inventory.guests if guest.conf is None), None):
@@ -75,21 +74,21 @@ def _why_configs_incomplete(facts: ClusterFacts) -> str:
 def guests_are_idle(guests: Iterable[Guest]) -> Verdict:
     """Check that no task works on *guests*. A task creates volumes and snapshots before it records them."""
     for guest in guests:
-        if guest.has_running_task is None:
+        if guest.has_running_task.is_unknown:
             return unmet(f"the tasks on {guest.node} could not be read")
-        if guest.has_running_task:
+        if guest.has_running_task.is_yes:
             return unmet(f"a task is running on guest {guest.vmid}")
     return MET
 
 
-def volume_is_unreferenced(facts: ClusterFacts, *, node: str, volume: str) -> Verdict:
+def volume_is_unreferenced(facts: Cluster, *, node: str, volume: str) -> Verdict:
     """Check that no guest configuration has the name of *volume*, on any storage."""
     if users := users_of(facts, volume):
         return unmet(f"the configuration of guest {users[0].vmid} refers to {disk_name(volume)}")
     return configs_are_complete(facts, node=node)
 
 
-def snapshot_is_unreferenced(facts: ClusterFacts, *, node: str, volume: str, name: str) -> Verdict:
+def snapshot_is_unreferenced(facts: Cluster, *, node: str, volume: str, name: str) -> Verdict:
     """Check that no guest that uses *volume* has the snapshot *name*, or a task that may be using it."""
     for user in users_of(facts, volume):
         if user.conf and any(snapshot.name == name for snapshot in user.conf.snapshots):
@@ -97,7 +96,7 @@ def snapshot_is_unreferenced(facts: ClusterFacts, *, node: str, volume: str, nam
     return _users_are_known_and_idle(facts, node, volume)
 
 
-def volume_is_stale_copy(facts: ClusterFacts, *, node: str, volume: str) -> Verdict:
+def volume_is_stale_copy(facts: Cluster, *, node: str, volume: str) -> Verdict:
     """Check that every guest that uses the local *volume* is on another node, and is not being migrated."""
     for user in users_of(facts, volume):
         if user.node == node:
@@ -105,6 +104,6 @@ def volume_is_stale_copy(facts: ClusterFacts, *, node: str, volume: str) -> Verd
     return _users_are_known_and_idle(facts, node, volume)
 
 
-def _users_are_known_and_idle(facts: ClusterFacts, node: str, volume: str) -> Verdict:
+def _users_are_known_and_idle(facts: Cluster, node: str, volume: str) -> Verdict:
     idle = guests_are_idle(users_of(facts, volume))
     return configs_are_complete(facts, node=node) if idle.met else idle

@@ -17,7 +17,6 @@ from pvefleet.core.findings.kind import PlaceholderValue
 from pvefleet.core.formatting import count, listed, size
 from pvefleet.core.storage.types import is_shared
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.features.guests.needs import Needs, needs_from_config
 from pvefleet.features.guests.placement.fit import Doubt, doubt_findings
@@ -27,16 +26,14 @@ from pvefleet.features.guests.replicas.coverage import steps_before_move
 from pvefleet.features.ha.estimate import check_target_fit, estimate_placement, guest_size
 from pvefleet.features.ha.forecast import PredictedOutcome
 from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.membership import Membership
-from pvefleet.model.names import node_names
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.quorum.state import quorum_row
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.volumes import local_disks
 
 _STARTED_STATES = frozenset({None, "enabled", "started"})
@@ -71,16 +68,14 @@ class _StartedResource:
         return *self.needs.node_bound, *unreplicated, *self.needs.devices
 
 
-def best_practice_findings(
-    facts: ClusterFacts, members: Membership, *, reported: Collection[int] = ()
-) -> Iterator[Finding]:
+def best_practice_findings(facts: Cluster, members: Membership, *, reported: Collection[int] = ()) -> Iterator[Finding]:
     """Yield findings for anything that would prevent a recovery after a node failure.
 
     Requires HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM; data that was not read is not judged. Guests are
     checked only if HA keeps them running. *reported* contains the IDs of guests that the caller has already reported
     as unable to leave their node.
     """
-    ha = build_ha_model(facts)
+    ha = facts.ha
     yield from watchdog_findings(ha)
     protected = tuple(_started_resources(facts, ha))
     if protected:
@@ -93,22 +88,20 @@ def best_practice_findings(
         yield from _other_requirement_findings(facts, protected)
         for node in facts.responding_nodes:
             if node.has(ROOM):
-                yield from unread_source_findings(
-                    node, (node[ROOM].machinery, node[ROOM].storages, node[ROOM].mappings)
-                )
+                yield from unread_source_findings(node, (node.hardware, node.storage_states, node[ROOM].mappings))
 
 
-def _started_resources(facts: ClusterFacts, ha: HaModel) -> Iterator[_StartedResource]:
-    storages = replication_view(facts).storages.or_none
+def _started_resources(facts: Cluster, ha: HaModel) -> Iterator[_StartedResource]:
+    storages = facts.storages.or_none
     if not ha.resources.or_none or storages is None:
         return
     nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
     allowed = allowed_nodes_by_sid(ha)
     replica_nodes: dict[int, set[str]] = defaultdict(set)
-    for job in replication_view(facts).jobs:
+    for job in facts.replication.jobs:
         if job.remove_job is None:
             replica_nodes[job.guest].add(job.target)
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         sid = sid_of(guest)
         resource = ha.resources.value.get(sid)
         if resource is None or resource.state not in _STARTED_STATES or guest.conf is None or guest.outside:
@@ -119,16 +112,14 @@ def _started_resources(facts: ClusterFacts, ha: HaModel) -> Iterator[_StartedRes
 
 
 def _memory_findings(
-    facts: ClusterFacts, members: Membership, ha: HaModel, protected: Sequence[_StartedResource]
+    facts: Cluster, members: Membership, ha: HaModel, protected: Sequence[_StartedResource]
 ) -> Iterator[Finding]:
     """Yield a finding for each node that lacks the memory for what HA would recover there, as ``ha.what-if`` does.
 
     The check is skipped if a node is offline or in maintenance, or if HA is disarmed. These have their own findings.
     """
     all_online = all(lrm.member and ha.node_states.get(lrm.name, "online") == "online" for lrm in ha.lrms)
-    free = {
-        node.name: node[ROOM].machinery.value.free for node in facts.responding_nodes if node[ROOM].machinery.or_none
-    }
+    free = {node.name: node.hardware.value.free for node in facts.responding_nodes if node.hardware.or_none}
     if not all_online or not free or (ha.manager and ha.manager.disarm):
         return
     nodes, quorum = ha.available_nodes.or_else(frozenset()), quorum_row(facts, members)
@@ -160,7 +151,7 @@ def _memory_findings(
 
 
 def _additional_memory(
-    facts: ClusterFacts, outcomes: Mapping[str, PredictedOutcome], protected: Sequence[_StartedResource]
+    facts: Cluster, outcomes: Mapping[str, PredictedOutcome], protected: Sequence[_StartedResource]
 ) -> Counter[str]:
     """Return the additional memory that each node would have to provide."""
     demand: Counter[str] = Counter()
@@ -175,7 +166,7 @@ def _additional_memory(
     return demand
 
 
-def _pinned_guest_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+def _pinned_guest_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for the guests that can start only on their current node although their rules allow others."""
     pinned = [resource for resource in protected if resource.other_nodes and resource.blockers]
     if pinned:
@@ -190,9 +181,7 @@ def _pinned_guest_findings(facts: ClusterFacts, protected: Sequence[_StartedReso
         yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _truncate(evidence), fix=fix, affected=vmids, **names)
 
 
-def _fix_for_pinned_guest(
-    facts: ClusterFacts, resource: _StartedResource
-) -> tuple[Fix, dict[str, PlaceholderValue]] | None:
+def _fix_for_pinned_guest(facts: Cluster, resource: _StartedResource) -> tuple[Fix, dict[str, PlaceholderValue]] | None:
     """Return a fix for one guest and the values for its placeholders, or None if no fix is known."""
     vmid, node, conf = resource.guest.vmid, resource.guest.node, resource.guest.conf
     if resource.needs.devices:
@@ -205,7 +194,7 @@ def _fix_for_pinned_guest(
             ),
         )
         return fix, {"name": f"home-{vmid}", "guest": vmid, "node": node}
-    storages, working = replication_view(facts).storages.or_else({}), _active_storages(facts)
+    storages, working = facts.storages.or_else({}), _active_storages(facts)
     disks = list(local_disks(conf, storages)) if conf else []
     if not resource.needs.node_bound:
         used = {disk.name.partition(":")[0] for disk in disks}
@@ -233,25 +222,21 @@ def _fix_for_pinned_guest(
         return None
     move = ("qm", "disk", "move") if is_vm else ("pct", "move-volume")
     fix = (
-        *steps_before_move(replication_view(facts), vmid, disk),
+        *steps_before_move(facts.replication, vmid, disk),
         native_step("Move the disks to shared storage, on {node}", "{change}", node="{node}"),
     )
     return fix, {"node": node, "change": (*move, str(vmid), disk.key, shared_storage, "--delete", "1")}
 
 
-def _active_storages(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
+def _active_storages(facts: Cluster) -> Mapping[str, frozenset[str]]:
     """Return the active storages of each node that reported its storage status."""
-    return {
-        node.name: frozenset(storage.name for storage in node[ROOM].storages.value if storage.status == "active")
-        for node in facts.responding_nodes
-        if node[ROOM].storages.is_read
-    }
+    return {node.name: frozenset(node.free_space.value) for node in facts.responding_nodes if node.free_space.is_read}
 
 
-def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+def _storage_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each storage that is not enabled or not active on a node where HA may start its guests."""
-    names = node_names(facts)
-    configured, working = replication_view(facts).storages.or_else({}), _active_storages(facts)
+    names = facts.names
+    configured, working = facts.storages.or_else({}), _active_storages(facts)
     for name, users in _group_by_use(protected, lambda resource: resource.needs.storages):
         storage = configured.get(name)
         if storage is None or storage.disabled:
@@ -294,10 +279,10 @@ def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]
             )
 
 
-def _mapping_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+def _mapping_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each resource mapping that has no device on a node where HA may start its guests."""
-    names = node_names(facts)
-    mappings = next((node[ROOM].mappings.value for node in facts.responding_nodes if node[ROOM].mappings.or_none), ())
+    names = facts.names
+    mappings = facts.device_mappings.or_else(())
     mapped_nodes = {mapping.name: frozenset(names.in_inventory(node) for node in mapping.nodes) for mapping in mappings}
     for name, users in _group_by_use(protected, lambda resource: [device.name for device in resource.needs.mapped]):
         available_on = mapped_nodes.get(name)
@@ -321,11 +306,9 @@ def _mapping_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]
             )
 
 
-def _other_requirement_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+def _other_requirement_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield the nodes that lack a bridge, a file, a CPU feature or the QEMU version for a guest that HA may start."""
-    nodes = {
-        node.name: target_node(facts, node.name) for node in facts.responding_nodes if node[ROOM].machinery.or_none
-    }
+    nodes = {node.name: target_node(facts, node.name) for node in facts.responding_nodes if node.hardware.or_none}
     doubts: dict[int, list[Doubt]] = defaultdict(list)
     unfit: dict[str, dict[str, str]] = defaultdict(dict)
     for guest in protected:

@@ -7,7 +7,6 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.blocked_recovery import blocking_resources
 from pvefleet.features.ha.migration_loops import migration_loop_findings
@@ -18,20 +17,20 @@ from pvefleet.features.ha.rule_findings import group_findings, ha_file_findings,
 from pvefleet.features.ha.status_findings import lrm_findings, manager_findings, resource_findings
 from pvefleet.features.ha.suspended_rules import suspended_rule_findings
 from pvefleet.features.reporting.fields import common_fields, sort_by_severity
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_kinds import RuleKind
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.membership import Membership, membership
-from pvefleet.model.names import node_names
+from pvefleet.model.ha.state import HaModel
+from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.health import node_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.nodes.write_failures import write_failure_findings
 from pvefleet.model.quorum.state import corosync_findings, quorum_findings, quorum_row
 
 
-def ha_report(facts: ClusterFacts) -> HaReport:
+def ha_report(facts: Cluster) -> HaReport:
     """Return the report of ``ha.status``. Requires the HA section, and HA_HISTORY for the last failover."""
-    members = membership(facts)
-    view = build_ha_model(facts)
+    members = facts.membership
+    view = facts.ha
     judged = evaluate_rules(view)
     services = service_rows(facts, view, judged)
     findings = [*_underlying_findings(facts, members), *_all_ha_findings(facts, members, view, judged, services)]
@@ -50,10 +49,10 @@ def ha_report(facts: ClusterFacts) -> HaReport:
     )
 
 
-def ha_rules_report(facts: ClusterFacts) -> HaRulesReport:
+def ha_rules_report(facts: Cluster) -> HaRulesReport:
     """Return the report of ``ha.rules``."""
-    members = membership(facts)
-    view = build_ha_model(facts)
+    members = facts.membership
+    view = facts.ha
     judged = evaluate_rules(view)
     rules = [evaluation for evaluation in judged if evaluation.constraint.kind is not RuleKind.GROUP]
     services = service_rows(facts, view, rules)
@@ -66,10 +65,10 @@ def ha_rules_report(facts: ClusterFacts) -> HaRulesReport:
     )
 
 
-def ha_groups_report(facts: ClusterFacts) -> HaGroupsReport:
+def ha_groups_report(facts: Cluster) -> HaGroupsReport:
     """Return the report of ``ha.groups``."""
-    members = membership(facts)
-    view = build_ha_model(facts)
+    members = facts.membership
+    view = facts.ha
     judged = evaluate_rules(view)
     groups = [evaluation for evaluation in judged if evaluation.constraint.kind is RuleKind.GROUP]
     services = service_rows(facts, view, groups)
@@ -86,21 +85,21 @@ def ha_groups_report(facts: ClusterFacts) -> HaGroupsReport:
     )
 
 
-def ha_summary(facts: ClusterFacts) -> HaSummary:
+def ha_summary(facts: Cluster) -> HaSummary:
     """Return the one-line summary of HA for a cluster-wide report."""
-    view = build_ha_model(facts)
+    view = facts.ha
     return summarize_ha(view, service_rows(facts, view, evaluate_rules(view)))
 
 
-def ha_findings(facts: ClusterFacts, members: Membership) -> tuple[Finding, ...]:
+def ha_findings(facts: Cluster, members: Membership) -> tuple[Finding, ...]:
     """Return only the findings about HA, for a report that already has those about nodes, quorum and pmxcfs."""
-    view = build_ha_model(facts)
+    view = facts.ha
     judged = evaluate_rules(view)
     return sort_by_severity(_all_ha_findings(facts, members, view, judged, service_rows(facts, view, judged)))
 
 
 def _all_ha_findings(
-    facts: ClusterFacts,
+    facts: Cluster,
     members: Membership,
     view: HaModel,
     evaluations: tuple[RuleEvaluation, ...],
@@ -117,7 +116,7 @@ def _all_ha_findings(
 
 
 def _rule_and_file_findings(
-    facts: ClusterFacts, members: Membership, view: HaModel, evaluations: Sequence[RuleEvaluation]
+    facts: Cluster, members: Membership, view: HaModel, evaluations: Sequence[RuleEvaluation]
 ) -> list[Finding]:
     return [
         *rule_findings(view, evaluations, members),
@@ -128,7 +127,7 @@ def _rule_and_file_findings(
     ]
 
 
-def _underlying_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:
+def _underlying_findings(facts: Cluster, members: Membership) -> list[Finding]:
     """Return the findings about what HA depends on: quorum, unreachable nodes, corosync, pmxcfs, clocks, versions."""
     return [
         *quorum_findings(facts, members),
@@ -139,9 +138,9 @@ def _underlying_findings(facts: ClusterFacts, members: Membership) -> list[Findi
     ]
 
 
-def _last_failover(facts: ClusterFacts, view: HaModel) -> tuple[FailoverRow | None, tuple[str, ...]]:
+def _last_failover(facts: Cluster, view: HaModel) -> tuple[FailoverRow | None, tuple[str, ...]]:
     """Return the last failover in any node's journal, and the nodes that were searched. The master can change."""
-    names = node_names(facts)
+    names = facts.names
     failovers_by_node = {
         node.name: failovers.value
         for node in facts.responding_nodes

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.commands import REFUSED, Command
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Verdict, blocked, failed_permanently, unmet
 
 _ATTEMPTS, _ACCEPT_SECONDS = 4, 25
@@ -25,12 +25,12 @@ def crm_move_command(through: str, verb: str, sid: str, pve_name: str) -> Comman
     return Command(through, argv, 2.0 * _ATTEMPTS * _ACCEPT_SECONDS, note=note, may_refuse=True)
 
 
-def crm_accepts_commands(facts: ClusterFacts) -> Verdict:
+def crm_accepts_commands(facts: Cluster) -> Verdict:
     """Check that the CRM processes commands: HA is not disarmed, and a master is active if there are HA resources.
 
     A disarmed CRM drops commands. Without HA resources there is no active master, and the first command activates one.
     """
-    view = build_ha_model(facts)
+    view = facts.ha
     if view.manager is None:
         return unmet("the CRM status (manager_status) could not be read")
     if view.manager.disarm:
@@ -45,9 +45,9 @@ def crm_accepts_commands(facts: ClusterFacts) -> Verdict:
     )
 
 
-def resource_accepts_commands(facts: ClusterFacts, *, sid: str) -> Verdict:
+def resource_accepts_commands(facts: Cluster, *, sid: str) -> Verdict:
     """Check that the resource is in its requested state, ``started`` or ``stopped``, in which HA accepts commands."""
-    view = build_ha_model(facts)
+    view = facts.ha
     service, wanted = view.services.get(sid), _target_state(view, sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")
@@ -63,9 +63,9 @@ def _target_state(view: HaModel, sid: str) -> str:
     return "stopped" if resource and resource.state in ("stopped", "disabled") else "started"
 
 
-def is_resource_on_node(facts: ClusterFacts, *, sid: str, node: str) -> Verdict:
+def is_resource_on_node(facts: Cluster, *, sid: str, node: str) -> Verdict:
     """Check that HA has moved the resource to *node*. If the resource is back on its old node, the move has failed."""
-    view = build_ha_model(facts)
+    view = facts.ha
     service = view.services.get(sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")

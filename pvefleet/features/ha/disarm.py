@@ -18,7 +18,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.facts.quorum.memberships import EVIDENCE
@@ -32,10 +31,9 @@ from pvefleet.features.ha.forced_stop import shutdown_warning
 from pvefleet.features.ha.keep_in_place import KeptGuest
 from pvefleet.features.ha.resource_steps import IGNORED, STARTED, ha_manager_node, settings_of
 from pvefleet.features.ha.standby_gate import started_by_armed_ha, with_standby_gate
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import offline_and_unreachable
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.guests.running import is_running
-from pvefleet.model.ha.state import HaModel, build_ha_model, is_natively_disarmed
+from pvefleet.model.ha.state import HaModel, is_natively_disarmed
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +94,7 @@ class DisarmHa(_SwitchHa):
     def nothing_to_do_reason(self) -> str:
         return "HA is already disarmed or has no resources"
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Record the current state of HA, and whether it must be disarmed by stopping its services."""
         view = _require_ha_model(facts)
         offline = offline_and_unreachable(facts)
@@ -107,7 +105,7 @@ class DisarmHa(_SwitchHa):
         through = ha_manager_node(facts, view)
         return Premise(through, view.has_resources, disarmed, service_nodes=services, offline=offline)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """State that the guests lose their HA protection."""
         return ("no downtime; HA does not restart or recover any guest until it is armed again",)
 
@@ -180,17 +178,17 @@ class ArmHa(_SwitchHa):
     def nothing_to_do_reason(self) -> str:
         return "HA is already armed"
 
-    def further_reads(self, facts: ClusterFacts) -> Reads:
+    def further_reads(self, facts: Cluster) -> Reads:
         return start_checks.READS | standby.READS if _arming_starts_guests(facts) else frozenset()
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield what forbids the start of an HA guest: an instance on a standby, or unexplained data."""
         if _arming_starts_guests(facts):
             vmids = started_by_armed_ha(facts)
             yield from standby.start_findings(facts, vmids)
             yield from start_checks.data_findings(facts, vmids)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Record how HA was disarmed: by the CRM command, or by stopping its services on at least some nodes."""
         view = _require_ha_model(facts)
         natively_disarmed = is_natively_disarmed(view)
@@ -219,7 +217,7 @@ class ArmHa(_SwitchHa):
         """Return the text that the operator must type to confirm that the nodes are off."""
         return Confirmation(self.special_hosts.off_confirmation)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA starts or shuts down as soon as it is armed, and those that it must not move."""
         lines = impact.state_change_impact(
             starting=[promise.sid for promise in premise.promises if promise.running],
@@ -255,23 +253,23 @@ class ArmHa(_SwitchHa):
             yield Lane((*keep, *arming, *guest_state.verification_step(premise.promises)))
 
 
-def _are_services_stopped(facts: ClusterFacts, view: HaModel) -> bool:
+def _are_services_stopped(facts: Cluster, view: HaModel) -> bool:
     return bool(systemd_services.nodes_with_stopped_lrm(facts, view)) or saved_states.has_saved_states(view)
 
 
-def _arming_starts_guests(facts: ClusterFacts) -> bool:
+def _arming_starts_guests(facts: Cluster) -> bool:
     """Return whether HA is disarmed, and would start a guest that is not known to be running."""
-    view = build_ha_model(facts)
+    view = facts.ha
     if not (is_natively_disarmed(view) or _are_services_stopped(facts, view)):
         return False
     vmids = started_by_armed_ha(facts)
-    guests = (guest for guest in guest_inventory(facts).guests if guest.vmid in vmids)
-    return not all(is_running(facts, guest.node, guest.vmid) for guest in guests)
+    guests = (guest for guest in facts.guests if guest.vmid in vmids)
+    return not all(facts.is_running(guest.vmid, on=guest.node).is_yes for guest in guests)
 
 
-def _pending_changes(facts: ClusterFacts, view: HaModel) -> Iterator[GuestPromise]:
+def _pending_changes(facts: Cluster, view: HaModel) -> Iterator[GuestPromise]:
     """Yield the requested state of each HA resource that is known to differ from it. HA skips resources in error."""
-    for present in guest_state.promise_unchanged(guest_inventory(facts).guests):
+    for present in guest_state.promise_unchanged(facts.guests):
         resource, service = view.resources.value.get(present.sid), view.services.get(present.sid)
         if resource is None or resource.state == IGNORED or (service and service.state == "error"):
             continue
@@ -279,8 +277,8 @@ def _pending_changes(facts: ClusterFacts, view: HaModel) -> Iterator[GuestPromis
             yield replace(present, running=not present.running)
 
 
-def _require_ha_model(facts: ClusterFacts) -> HaModel:
-    view = build_ha_model(facts)
+def _require_ha_model(facts: Cluster) -> HaModel:
+    view = facts.ha
     if view.files is None:
         raise Refused("the HA configuration (/etc/pve/ha) could not be read on any node")
     return view

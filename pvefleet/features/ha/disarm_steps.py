@@ -16,15 +16,14 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import saved_states, systemd_services
 from pvefleet.model import cluster_health
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.network.links import link_rows
 from pvefleet.model.nodes.releases import lacks_disarm_command
 from pvefleet.model.quorum import expected_votes as expected
@@ -41,12 +40,12 @@ _GATE_TIMEOUT = 30.0
 _COMMAND_TIMEOUT = 15.0
 
 
-def must_disarm_ha(facts: ClusterFacts) -> bool:
+def must_disarm_ha(facts: Cluster) -> bool:
     """Return whether HA must be disarmed: it is not disarmed yet, and some watchdog is armed or unknown."""
     return not cluster_health.is_ha_disarmed(facts).met and bool(cluster_health.armed_nodes(facts))
 
 
-def disarm_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def disarm_findings(facts: Cluster) -> Iterator[Finding]:
     """If HA must be disarmed, yield a finding for each node whose CRM cannot do that. Any node may become master."""
     if not must_disarm_ha(facts):
         return
@@ -164,18 +163,18 @@ def armed_model(ha: HaModel, left_ignored: Sequence[str] = ()) -> HaModel:
     return with_resources(ha, (ResourceUpdate(sid, "started") for sid in ignored if sid not in left_ignored))
 
 
-def _with_ha_armed(_facts: ClusterFacts, ha: HaModel, *, left_ignored: Sequence[str]) -> HaModel:
+def _with_ha_armed(_facts: Cluster, ha: HaModel, *, left_ignored: Sequence[str]) -> HaModel:
     return armed_model(ha, left_ignored)
 
 
-def is_safe_to_arm(facts: ClusterFacts) -> Verdict:
+def is_safe_to_arm(facts: Cluster) -> Verdict:
     """Check that HA can be armed safely: there is one quorate partition, and every node is in it or confirmed down.
 
     If a node were only isolated, HA would start its guests a second time. Nodes that are confirmed down are ignored;
     all other nodes must be connected to each other on every link.
     """
     offline = expected.offline_nodes(facts)
-    members = membership(facts)
+    members = facts.membership
     if members.main is None:
         return unmet("the corosync membership could not be read on any node")
     for node in facts.nodes:
@@ -199,27 +198,27 @@ def is_safe_to_arm(facts: ClusterFacts) -> Verdict:
     return cluster_health.are_links_connected(rows)
 
 
-def no_resource_in_transition(facts: ClusterFacts) -> Verdict:
+def no_resource_in_transition(facts: Cluster) -> Verdict:
     """Check that no HA resource is migrating, being relocated, waiting for fencing or being recovered."""
-    services = build_ha_model(facts).services.values()
+    services = facts.ha.services.values()
     moving = next((service for service in services if service.state in _TRANSITION_STATES), None)
     return unmet(f"HA resource {moving.sid} is still in state {moving.state}") if moving else MET
 
 
-def are_other_nodes_members(facts: ClusterFacts, *, offline: Sequence[str]) -> Verdict:
+def are_other_nodes_members(facts: Cluster, *, offline: Sequence[str]) -> Verdict:
     """Check that the nodes in *offline* are still offline, and that all others respond and form a quorate partition."""
     still_offline = cluster_health.offline_and_unreachable(facts)
     if returned := [name for name in offline if name not in still_offline]:
         return unmet(f"{returned[0]} is no longer offline")
-    members = membership(facts)
+    members = facts.membership
     quorate = members.main.viewers if members.main and members.main.quorate else ()
     apart = next((peer.name for peer in members.peers if peer.name not in (*offline, *quorate)), "")
     return unmet(f"{apart} is unreachable or not in the quorate partition") if apart else MET
 
 
-def no_resource_must_move(facts: ClusterFacts, *, offline: Sequence[str]) -> Verdict:
+def no_resource_must_move(facts: Cluster, *, offline: Sequence[str]) -> Verdict:
     """Check that no HA resource is in transition, or still has to leave a node that is offline or in maintenance."""
-    view = build_ha_model(facts)
+    view = facts.ha
     for service in view.services.values():
         if service.state == "started" and service.node in offline:
             return unmet(f"HA has not recovered {service.sid} from offline node {service.node} yet")
@@ -228,20 +227,20 @@ def no_resource_must_move(facts: ClusterFacts, *, offline: Sequence[str]) -> Ver
     return no_resource_in_transition(facts)
 
 
-def is_ha_armed(facts: ClusterFacts) -> Verdict:
+def is_ha_armed(facts: Cluster) -> Verdict:
     """Check that the manager status no longer marks HA as disarmed."""
-    view = build_ha_model(facts)
+    view = facts.ha
     if view.manager is None:
         return unmet("the CRM status (manager_status) could not be read")
     return unmet(f"HA is {view.manager.disarm.state}") if view.manager.disarm else MET
 
 
-def are_lrms_reporting(facts: ClusterFacts) -> Verdict:
+def are_lrms_reporting(facts: Cluster) -> Verdict:
     """Check that HA has settled or, if nodes are offline, that the CRM and all online nodes' LRMs are reporting."""
     offline = expected.offline_nodes(facts)
     if not offline:
         return cluster_health.is_ha_settled(facts)
-    view = build_ha_model(facts)
+    view = facts.ha
     if view.has_resources and not view.has_active_master:
         return unmet("no CRM master is active")
     unresponsive = next((lrm.name for lrm in view.lrms if lrm.name not in offline and not lrm.is_fresh), None)
@@ -250,13 +249,13 @@ def are_lrms_reporting(facts: ClusterFacts) -> Verdict:
     )
 
 
-def are_resources_protected(facts: ClusterFacts) -> Verdict:
+def are_resources_protected(facts: Cluster) -> Verdict:
     """Check that no resource is still frozen, and that no node with started resources reports a released watchdog.
 
     A resource stays frozen while its node is offline or in maintenance mode. That is accepted for an offline node, and
     for a guest that need not run.
     """
-    view = build_ha_model(facts)
+    view = facts.ha
     on_offline_nodes = frozen_on_offline_nodes(facts, view)
     in_maintenance = {lrm.name for lrm in view.lrms if lrm.status and lrm.status.mode == "maintenance"}
     for sid, service in view.services.items():
@@ -272,7 +271,7 @@ def are_resources_protected(facts: ClusterFacts) -> Verdict:
     return unmet(f"the watchdog on {unarmed} is not armed yet") if unarmed else MET
 
 
-def frozen_on_offline_nodes(facts: ClusterFacts, view: HaModel) -> tuple[str, ...]:
+def frozen_on_offline_nodes(facts: Cluster, view: HaModel) -> tuple[str, ...]:
     """Return the frozen resources on offline nodes. HA does not recover them, whether it is armed or not."""
     offline = expected.offline_nodes(facts)
     return tuple(

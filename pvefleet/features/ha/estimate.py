@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
 from pvefleet.engine.reports.runs import GuestMove
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.features.guests.listing import memory_mib
 from pvefleet.features.guests.needs import MIB
@@ -16,8 +15,8 @@ from pvefleet.features.guests.placement.fit import Fit, doubt_findings
 from pvefleet.features.guests.placement.node_fit import can_migrate, can_recover
 from pvefleet.features.ha.forecast import OutcomeKind, PredictedOutcome, simulate_crm
 from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.ha.node_selection import Capacity, NodeLoads, placement_constraints
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.nodes.releases import CRM_COUNTS_ALL_GUESTS_SINCE, pve_release
@@ -40,7 +39,7 @@ class Estimate:
 
 
 def estimate_placement(
-    facts: ClusterFacts, view: HaModel, *, lost: frozenset[str] = frozenset(), drained: frozenset[str] = frozenset()
+    facts: Cluster, view: HaModel, *, lost: frozenset[str] = frozenset(), drained: frozenset[str] = frozenset()
 ) -> Estimate:
     """Predict the outcome of every HA resource if the nodes in *lost* fail and the nodes in *drained* are drained.
 
@@ -52,7 +51,7 @@ def estimate_placement(
     in_maintenance = frozenset(node for node, state in view.node_states.items() if state == "maintenance")
     scheduler = view.files.options.scheduling if view.files else BASIC
     node_sizes = _node_sizes(facts, online) if scheduler == STATIC else None
-    guests = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
+    guests = {sid_of(guest): guest for guest in facts.guests}
     load = NodeLoads(
         online, node_sizes, {sid: guest_size(guest) for sid, guest in guests.items()} if node_sizes else None
     )
@@ -64,9 +63,9 @@ def estimate_placement(
     return Estimate(outcomes, STATIC if node_sizes else BASIC, scheduler)
 
 
-def _node_sizes(facts: ClusterFacts, online: frozenset[str]) -> Mapping[str, Capacity] | None:
+def _node_sizes(facts: Cluster, online: frozenset[str]) -> Mapping[str, Capacity] | None:
     """Return the size of each of these nodes, or None if one is unknown. The CRM compares all nodes or none by size."""
-    hardware = {node.name: node[ROOM].machinery.or_none for node in facts.responding_nodes if node.has(ROOM)}
+    hardware = {node.name: node.hardware.or_none for node in facts.responding_nodes if node.has(ROOM)}
     sizes = {
         name: Capacity(node_hardware.cpus, node_hardware.memory)
         for name, node_hardware in hardware.items()
@@ -94,14 +93,14 @@ def _number(text: str | None) -> float:
         return 0.0
 
 
-def _counts_non_ha_guests(facts: ClusterFacts, view: HaModel) -> bool:
+def _counts_non_ha_guests(facts: Cluster, view: HaModel) -> bool:
     manager = view.manager.master_node if view.manager else None
     return any(
         pve_release(node) >= CRM_COUNTS_ALL_GUESTS_SINCE for node in facts.responding_nodes if node.name == manager
     )
 
 
-def check_target_fit(facts: ClusterFacts, guest: Guest, outcome: PredictedOutcome) -> Fit:
+def check_target_fit(facts: Cluster, guest: Guest, outcome: PredictedOutcome) -> Fit:
     """Check that the guest can move to and run on the node that HA chooses. HA itself does not check that."""
     if outcome.kind is OutcomeKind.RECOVERED:
         return can_recover(facts, guest, outcome.target, starts=outcome.runs)
@@ -119,7 +118,7 @@ def outcome_of_failed_move(guest: Guest, outcome: PredictedOutcome, fit: Fit) ->
     return replace(outcome, kind=OutcomeKind.STUCK, target=outcome.source, runs=keeps_running, reason=reason)
 
 
-def predicted_moves(facts: ClusterFacts, before: HaModel, after: HaModel) -> tuple[GuestMove, ...]:
+def predicted_moves(facts: Cluster, before: HaModel, after: HaModel) -> tuple[GuestMove, ...]:
     """Return the guests that HA would move, or fail to move, if its rules changed from *before* to *after*."""
     guest_moves = []
     for guest, planned, estimated in _changed_outcomes(facts, before, after):
@@ -141,7 +140,7 @@ def predicted_moves(facts: ClusterFacts, before: HaModel, after: HaModel) -> tup
     return tuple(sorted(guest_moves, key=lambda move: move.guest))
 
 
-def move_findings(facts: ClusterFacts, before: HaModel, after: HaModel) -> Iterator[Finding]:
+def move_findings(facts: Cluster, before: HaModel, after: HaModel) -> Iterator[Finding]:
     """Yield findings for the moves after a change of rules or groups that would fail or could not be checked."""
     doubts = {}
     for guest, outcome, _ in _changed_outcomes(facts, before, after):
@@ -157,13 +156,13 @@ def move_findings(facts: ClusterFacts, before: HaModel, after: HaModel) -> Itera
 
 
 def _changed_outcomes(
-    facts: ClusterFacts, before: HaModel, after: HaModel
+    facts: Cluster, before: HaModel, after: HaModel
 ) -> Iterator[tuple[Guest, PredictedOutcome, Estimate]]:
     """Yield the guests that HA would move, or find no node for, because of the change."""
     if not before.has_active_master or not before.available_nodes.is_read or (before.manager and before.manager.disarm):
         return
     current, changed = estimate_placement(facts, before), estimate_placement(facts, after)
-    guests = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
+    guests = {sid_of(guest): guest for guest in facts.guests}
     for sid, outcome in changed.outcomes.items():
         if (
             sid in guests

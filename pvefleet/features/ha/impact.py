@@ -6,12 +6,11 @@ from collections.abc import Sequence
 
 from pvefleet.core.formatting import listed
 from pvefleet.engine.reports.runs import GuestMove
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.steps.copy_estimate import estimate_copy
 from pvefleet.features.guests.steps.downtime import LONG_SECONDS, restart_impact
 from pvefleet.features.ha.forced_stop import shutdown_warning
 from pvefleet.features.ha.rule_request import sid_of
-from pvefleet.model.guests.inventory import guests_by_vmid
+from pvefleet.model.cluster import Cluster
 
 
 def state_change_impact(*, starting: Sequence[str] = (), stopping: Sequence[str] = ()) -> tuple[str, ...]:
@@ -22,9 +21,9 @@ def state_change_impact(*, starting: Sequence[str] = (), stopping: Sequence[str]
     return tuple(lines)
 
 
-def move_impact(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple[str, ...]:
+def move_impact(facts: Cluster, moves: Sequence[GuestMove]) -> tuple[str, ...]:
     """Return the impact of the moves that follow a change of rules or groups."""
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     moving = [guests[move.guest] for move in moves if move.target and move.starts]
     targets = {move.guest: move.target for move in moves}
     copies = {guest.vmid: estimate_copy(facts, guest, targets[guest.vmid]) for guest in moving if guest.type != "qemu"}

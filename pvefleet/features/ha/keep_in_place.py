@@ -16,13 +16,13 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import resource_targets
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.disarm_steps import armed_model
 from pvefleet.features.ha.resource_steps import IGNORED
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.possible_moves import moves_when_armed
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.replicas import unsalvaged
 from pvefleet.model.verdict import MET, Verdict, unmet
 
@@ -55,9 +55,9 @@ class KeptGuest:
         return f"{self.sid} stays on its node to protect its unreplicated data on {self.data_node}: {method}"
 
 
-def guests_to_keep(facts: ClusterFacts) -> tuple[KeptGuest, ...]:
+def guests_to_keep(facts: Cluster) -> tuple[KeptGuest, ...]:
     """Return the resources that an armed HA may migrate over their unreplicated data. *facts* must hold READS."""
-    ha = armed_model(build_ha_model(facts))
+    ha = armed_model(facts.ha)
     endangered = _endangered(facts, ha)
     remaining = endangered
     if endangered and ha.all_support_rules:
@@ -65,7 +65,7 @@ def guests_to_keep(facts: ClusterFacts) -> tuple[KeptGuest, ...]:
     return tuple(KeptGuest(sid, node, is_ignored=sid in remaining) for sid, node in sorted(endangered.items()))
 
 
-def _endangered(facts: ClusterFacts, ha: HaModel) -> dict[str, str]:
+def _endangered(facts: Cluster, ha: HaModel) -> dict[str, str]:
     """Map each resource that HA may migrate over its unreplicated data to the node that has the data."""
     sids = {resource.vmid: sid for sid, resource in ha.resources.value.items()}
     moves = sorted({(move.vmid, move.node) for move in moves_when_armed(ha)})
@@ -95,9 +95,9 @@ def keep_steps(guests: Sequence[KeptGuest], *, through: str) -> Iterator[Step]:
         )
 
 
-def is_kept_in_place(facts: ClusterFacts, *, guest: KeptGuest) -> Verdict:
+def is_kept_in_place(facts: Cluster, *, guest: KeptGuest) -> Verdict:
     """Check that the resource has the setting that keeps it on its node, or has been removed from HA."""
-    resources = build_ha_model(facts).resources.value
+    resources = facts.ha.resources.value
     resource = resources.get(guest.sid)
     if resource is None:
         return MET

@@ -14,25 +14,24 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import requested_states
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.engine.targets import resource_targets
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.resource_steps import IGNORED, STARTED, STOPPED
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import build_ha_model, is_natively_disarmed
+from pvefleet.model.ha.state import is_natively_disarmed
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _STARTING_STATES = (STARTED, "request_start", "request_start_balance")
 _TIMEOUT = 30.0
 
 
-def ignored_resources_that_would_start(facts: ClusterFacts) -> tuple[str, ...]:
+def ignored_resources_that_would_start(facts: Cluster) -> tuple[str, ...]:
     """Return the ignored resources of stopped guests that the disarmed CRM still lists as started."""
-    ha = build_ha_model(facts)
+    ha = facts.ha
     if not is_natively_disarmed(ha):
         return ()
-    stopped = {guest.vmid for guest in guest_inventory(facts).guests if guest.state is GuestState.STOPPED}
+    stopped = {guest.vmid for guest in facts.guests if guest.state is GuestState.STOPPED}
     ignored = (
         sid for sid, resource in ha.resources.value.items() if resource.state == IGNORED and resource.vmid in stopped
     )
@@ -71,7 +70,7 @@ def _state_step(
     )
 
 
-def _have_state(facts: ClusterFacts, *, sids: Sequence[str], state: str) -> Verdict:
-    resources = build_ha_model(facts).resources.value
+def _have_state(facts: Cluster, *, sids: Sequence[str], state: str) -> Verdict:
+    resources = facts.ha.resources.value
     pending = [sid for sid in sids if sid in resources and resources[sid].state != state]
     return unmet(f"the requested state of {listed(pending)} is not {state}") if pending else MET

@@ -15,7 +15,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import Details, GuestMove
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
@@ -26,7 +25,8 @@ from pvefleet.features.ha.manage_rules import READS
 from pvefleet.features.ha.resource_steps import HaSettings, ResourceChange, settings_of
 from pvefleet.features.ha.rule_request import RuleRequest, requested_group, requested_members
 from pvefleet.features.ha.rule_settings import RuleSettings, configured_groups, require_group_support, with_group
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.ha.state import HaModel
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,12 +61,12 @@ class _ManageGroup(Procedure[Premise]):
         return ""
 
     def new_settings(
-        self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
+        self, facts: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
         """Return the group's new settings (None to remove it) and its members. Raise if the change is invalid."""
         raise NotImplementedError
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield findings for resources in state ``error``, groups that lose a member, and moves that would fail."""
         ha, premise = self._change(facts)
         for guest in premise.guests:
@@ -80,7 +80,7 @@ class _ManageGroup(Procedure[Premise]):
                 yield RULE_LOSES_GUEST.finding(old, message)
         yield from estimate.move_findings(facts, *self._models(facts))
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Record the group's current and new settings, and the resources that the change affects."""
         return replace(self._change(facts)[1], promises=rule_steps.promises_for_moves(facts, self._moves(facts)))
 
@@ -112,25 +112,25 @@ class _ManageGroup(Procedure[Premise]):
         if steps:
             yield Lane((*steps, *guest_state.verification_step(premise.promises)))
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""
         return impact.move_impact(facts, self._moves(facts))
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(guests=self._moves(facts))
 
-    def _moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+    def _moves(self, facts: Cluster) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of the change."""
         return estimate.predicted_moves(facts, *self._models(facts))
 
-    def _models(self, facts: ClusterFacts) -> tuple[HaModel, HaModel]:
+    def _models(self, facts: Cluster) -> tuple[HaModel, HaModel]:
         """Return the HA model before and after the change."""
         ha, premise = self._change(facts)
         members = {guest.sid: _group_of(guest.after) for guest in premise.guests}
         return ha, with_group(facts, ha, self.group, premise.after, members)
 
-    def _change(self, facts: ClusterFacts) -> tuple[HaModel, Premise]:
-        ha = build_ha_model(facts)
+    def _change(self, facts: Cluster) -> tuple[HaModel, Premise]:
+        ha = facts.ha
         require_group_support(ha, self.group)
         before = configured_groups(ha, self.typed_comment).get(self.group)
         resources = ha.resources.value
@@ -175,7 +175,7 @@ class AddGroup(_WriteGroup):
         return f"create HA group {self.group}"
 
     def new_settings(
-        self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
+        self, facts: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
         """Return the new group. If a group of this name exists, it must have the same settings."""
         after = requested_group(facts, self.request, None)
@@ -196,7 +196,7 @@ class SetGroup(_WriteGroup):
         return f"change HA group {self.group}"
 
     def new_settings(
-        self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
+        self, facts: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
         _require_group_exists(self.group, ha, before)
         return requested_group(facts, self.request, before), requested_members(facts, ha, self.request, members)
@@ -214,7 +214,7 @@ class RemoveGroup(_ManageGroup):
 
     def new_settings(
         self,
-        facts: ClusterFacts,  # noqa: ARG002
+        facts: Cluster,  # noqa: ARG002
         ha: HaModel,
         before: RuleSettings | None,
         members: Collection[str],  # noqa: ARG002

@@ -18,7 +18,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -50,10 +49,10 @@ from pvefleet.features.ha.resource_steps import (
 )
 from pvefleet.features.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.features.ha.rule_steps import RuleChange
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.ha.state import HaModel
 
 _RUN_STATE = {GuestState.RUNNING: STARTED, GuestState.STOPPED: STOPPED}
 
@@ -100,7 +99,7 @@ class _ManageGuests(Procedure[Premise]):
         """Describe the change for the guests called *names*."""
         raise NotImplementedError
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield findings for resources in state ``error``, pending imports, and guests that HA would shut down."""
         ha, changes = self._changes(facts)
         places = pending_imports.ha_start_places(facts, resource_steps.started_vmids(changes))
@@ -116,14 +115,14 @@ class _ManageGuests(Procedure[Premise]):
             yield shutdown_finding(facts.cluster or "cluster", shut_down)
             yield from guest_stop_findings(facts, {guest.vmid for guest in shut_down})
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Record the guests whose settings differ from the requested ones."""
         ha, changes = self._changes(facts)
         return Premise(
             resource_steps.ha_manager_node(facts, ha), changes, promises=tuple(self._promises(facts, changes))
         )
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Name the guests that HA starts, shuts down or no longer protects."""
         running = {sid_of(guest) for guest in self._selected_guests(facts) if guest.state is GuestState.RUNNING}
         states = {guest.sid: guest.after.state if guest.after else IGNORED for guest in premise.guests}
@@ -136,7 +135,7 @@ class _ManageGuests(Procedure[Premise]):
             return (*lines, f"no downtime; HA does not restart or recover {listed(unprotected)}")
         return lines
 
-    def _promises(self, facts: ClusterFacts, changes: Sequence[ResourceChange]) -> Iterator[GuestPromise]:
+    def _promises(self, facts: Cluster, changes: Sequence[ResourceChange]) -> Iterator[GuestPromise]:
         """Yield the final state of each guest that stays an HA resource.
 
         A guest whose state is unknown, such as one on a dead node, is verified only if HA is to start it.
@@ -172,11 +171,11 @@ class _ManageGuests(Procedure[Premise]):
             recover = TaskCall("ha.recover", managed[0].partition(":")[2] if len(managed) == 1 else "VMID")
             yield pvefleet_step("recover it", recover, condition="If an HA resource is in error state")
 
-    def _selected_guests(self, facts: ClusterFacts) -> Sequence[Guest]:
+    def _selected_guests(self, facts: Cluster) -> Sequence[Guest]:
         return match_guests(facts, parse(self.guests)).guests
 
-    def _changes(self, facts: ClusterFacts) -> tuple[HaModel, tuple[ResourceChange, ...]]:
-        ha = build_ha_model(facts)
+    def _changes(self, facts: Cluster) -> tuple[HaModel, tuple[ResourceChange, ...]]:
+        ha = facts.ha
         if not ha.resources.is_read:
             raise Refused("the HA resource configuration could not be read")
         changes = []
@@ -242,15 +241,15 @@ class AddGuests(_ManageGuests):
             raise Refused(f"guest {guest.vmid} is a template and cannot be an HA resource")
         return _updated_settings(HaSettings(""), self.state or _run_state(guest), self.options)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Also yield a finding for each guest that HA could not start on another node."""
         yield from _ManageGuests.findings(self, facts)
         ha, changes = self._changes(facts)
         yield from _missing_replica_findings(facts, ha, changes)
         new = {change.sid for change in changes}
         added = (guest.vmid for guest in self._selected_guests(facts) if sid_of(guest) in new)
-        yield from unknown_sharing_findings(replication_view(facts), added, SHARING_UNKNOWN)
-        storages = replication_view(facts).storages.or_none
+        yield from unknown_sharing_findings(facts.replication, added, SHARING_UNKNOWN)
+        storages = facts.storages.or_none
         for guest in self._selected_guests(facts):
             if sid_of(guest) not in new or guest.conf is None or storages is None:
                 continue
@@ -263,7 +262,7 @@ class AddGuests(_ManageGuests):
                 yield GUEST_BOUND_TO_ITS_NODE.finding(str(guest.vmid), message, blockers[1:])
 
 
-def _missing_replica_findings(facts: ClusterFacts, ha: HaModel, changes: Sequence[ResourceChange]) -> Iterator[Finding]:
+def _missing_replica_findings(facts: Cluster, ha: HaModel, changes: Sequence[ResourceChange]) -> Iterator[Finding]:
     """Yield the warnings about replicas that ``ha.status`` will show for the new resources.
 
     They need no acceptance, because a rule can restrict a guest only after it has become an HA resource.
@@ -275,7 +274,7 @@ def _missing_replica_findings(facts: ClusterFacts, ha: HaModel, changes: Sequenc
             group = dict(change.after.options).get("group")
             added[change.sid] = HaResource(change.sid, kind, int(vmid), change.after.state, group, None, None, None, "")
     allowed = allowed_nodes_by_sid(replace(ha, resources=ha.resources.with_value({**ha.resources.value, **added})))
-    for finding in ha_replica_findings(replication_view(facts), added.values(), allowed):
+    for finding in ha_replica_findings(facts.replication, added.values(), allowed):
         yield replace(finding, acceptable=False)
 
 
@@ -302,7 +301,7 @@ class SetGuests(_ManageGuests):
             raise not_an_ha_resource(guest.vmid)
         return _updated_settings(before, self.state, self.options)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Also refuse a guest that already has the requested state in its settings, but is in HA state ``error``."""
         yield from _ManageGuests.findings(self, facts)
         if self.state not in (STARTED, STOPPED):
@@ -367,7 +366,7 @@ class RemoveGuests(_ManageGuests):
     def new_settings(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:  # noqa: ARG002
         return None
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Also yield a finding for each rule that lists one of the guests."""
         yield from _ManageGuests.findings(self, facts)
         ha, changes = self._changes(facts)
@@ -381,7 +380,7 @@ class RemoveGuests(_ManageGuests):
                 message += "; the rule will be deleted because too few resources remain"
             yield RULE_LOSES_GUEST.finding(rule, message)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Also record the changes to the rules that list the guests."""
         return replace(_ManageGuests.premise(self, facts), rules=self._rules(facts))
 
@@ -391,6 +390,6 @@ class RemoveGuests(_ManageGuests):
         for lane in _ManageGuests.lanes(self, premise):
             yield Lane((*rule_changes, *lane.steps))
 
-    def _rules(self, facts: ClusterFacts) -> tuple[RuleChange, ...]:
+    def _rules(self, facts: Cluster) -> tuple[RuleChange, ...]:
         ha, changes = self._changes(facts)
         return rule_steps.rule_changes_for_removal(facts, ha, [change.sid for change in changes])

@@ -17,7 +17,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -34,10 +33,10 @@ from pvefleet.features.ha.rule_compliance import evaluate_rules
 from pvefleet.features.ha.rule_findings import rule_findings
 from pvefleet.features.ha.rule_request import RuleRequest, requested_rule
 from pvefleet.features.ha.rule_settings import RuleSettings, configured_rules, require_rule_support, with_rules
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
 from pvefleet.model.ha.rules import resolve_rules
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.membership import membership
+from pvefleet.model.ha.state import HaModel
 
 _MAX_RULES = 4
 READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM})
@@ -74,23 +73,23 @@ class _ManageRule(Procedure[Premise]):
         """The comment that the operator has asked for."""
         return ""
 
-    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+    def new_settings(self, facts: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         """Return the rule's new settings, or None to remove it. Raise if the change is invalid."""
         raise NotImplementedError
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield findings for new conflicts, a strict rule without an available node, and moves that would fail."""
         ha, _, after = self._change(facts)
         changed = with_rules(facts, ha, {self.rule: after})
         yield from conflict_findings(ha, changed, self.rule if after else "")
         yield from (
             finding
-            for finding in rule_findings(changed, evaluate_rules(changed), membership(facts))
+            for finding in rule_findings(changed, evaluate_rules(changed), facts.membership)
             if finding.code == RULE_WITHOUT_NODE and finding.subject == self.rule
         )
         yield from estimate.move_findings(facts, ha, changed)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Record the rule's current and new settings."""
         ha, before, after = self._change(facts)
         unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in ha.resources.value)
@@ -116,20 +115,20 @@ class _ManageRule(Procedure[Premise]):
             )
             yield Lane((step, *guest_state.verification_step(premise.promises)))
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""
         return impact.move_impact(facts, self._moves(facts))
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(guests=self._moves(facts))
 
-    def _moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+    def _moves(self, facts: Cluster) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of the change."""
         ha, _, after = self._change(facts)
         return estimate.predicted_moves(facts, ha, with_rules(facts, ha, {self.rule: after}))
 
-    def _change(self, facts: ClusterFacts) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
-        ha = build_ha_model(facts)
+    def _change(self, facts: Cluster) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
+        ha = facts.ha
         require_rule_support(ha, self.rule)
         before = configured_rules(ha, self.typed_comment).get(self.rule)
         return ha, before, self.new_settings(facts, ha, before)
@@ -177,7 +176,7 @@ class _WriteRule(_ManageRule):
     def typed_comment(self) -> str:
         return self.request.comment or ""
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Also yield a finding if the operator ranked the nodes but they must all get the same priority."""
         yield from _ManageRule.findings(self, facts)
         _, _, after = self._change(facts)
@@ -199,7 +198,7 @@ class AddRule(_WriteRule):
     def summary(self) -> str:
         return f"create HA rule {self.rule}"
 
-    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+    def new_settings(self, facts: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         """Return the new rule. If a rule of this name exists, it must have the same settings."""
         after = requested_rule(facts, ha, self.rule, self.request, None)
         if before not in (None, after):
@@ -218,7 +217,7 @@ class SetRule(_WriteRule):
     def summary(self) -> str:
         return f"change HA rule {self.rule}"
 
-    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+    def new_settings(self, facts: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         return requested_rule(facts, ha, self.rule, self.request, _require_rule_exists(ha, self.rule, before))
 
 
@@ -232,7 +231,7 @@ class RemoveRule(_ManageRule):
     def summary(self) -> str:
         return f"remove HA rule {self.rule}"
 
-    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
+    def new_settings(self, facts: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
         _require_rule_exists(ha, self.rule, before)
         return None
 

@@ -10,14 +10,13 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import GUESTS_WITHOUT_NODE
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.guests.placement.fit import Doubt
 from pvefleet.features.guests.placement.node_fit import can_migrate
 from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
-from pvefleet.model.membership import quorate_nodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,19 +34,19 @@ class ManualMove:
         return "; ".join(self.obstacles) or self.action
 
 
-ForecastFailover = Callable[[ClusterFacts, str, frozenset[str]], Iterable[ManualMove]]
+ForecastFailover = Callable[[Cluster, str, frozenset[str]], Iterable[ManualMove]]
 """Returns the moves for a lost node, given all nodes that cannot receive guests."""
 
 
 def manual_moves(
-    facts: ClusterFacts,
+    facts: Cluster,
     guests: Sequence[Guest],
     lost: frozenset[str],
     drained: frozenset[str],
     forecast_failover: ForecastFailover,
 ) -> dict[int, ManualMove]:
     """Return the move of each of the *guests* that is on a lost or drained node, by VMID."""
-    vmids, remaining = {guest.vmid for guest in guests}, {node.name for node in quorate_nodes(facts)} - lost - drained
+    vmids, remaining = {guest.vmid for guest in guests}, {node.name for node in facts.quorate_nodes} - lost - drained
     moves = [_migration(facts, guest, sorted(remaining)) for guest in guests if guest.node in drained - lost]
     for node in lost & {guest.node for guest in guests}:
         moves += forecast_failover(facts, node, lost | drained)
@@ -56,7 +55,7 @@ def manual_moves(
     return {move.vmid: move for move in moves if move.vmid in vmids}
 
 
-def undecided_targets(facts: ClusterFacts, unavailable: Collection[str]) -> list[str]:
+def undecided_targets(facts: Cluster, unavailable: Collection[str]) -> list[str]:
     """Return the nodes that may be able to take a guest, but are not considered because their quorum is unknown."""
     nodes = (node for node in facts.responding_nodes if node.name not in unavailable)
     return [node.name for node in nodes if node.quorum.kind is ProblemKind.TIMED_OUT]
@@ -72,7 +71,7 @@ def blocked_move_findings(blocked: Sequence[Guest], lost: frozenset[str]) -> Ite
         yield GUESTS_WITHOUT_NODE.finding(node, f"a manual {move} of {names} from {node} would be blocked", fix=fix)
 
 
-def _migration(facts: ClusterFacts, guest: Guest, targets: Sequence[str]) -> ManualMove:
+def _migration(facts: Cluster, guest: Guest, targets: Sequence[str]) -> ManualMove:
     if not targets:
         return ManualMove(guest.vmid, "", ("no other node is available",), ())
     fits = (can_migrate(facts, guest, node) for node in targets)

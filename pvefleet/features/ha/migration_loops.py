@@ -8,14 +8,14 @@ from parsers.manager_status import ServiceStatus
 from pvefleet.core.advice import Fix, native_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import HA_MIGRATION_TOO_LONG
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA, FailingMigration
 from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.state import HaModel
 
 
-def migration_loop_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
+def migration_loop_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield a finding for each HA resource whose migration keeps failing."""
     for node in facts.responding_nodes:
         for failing in node[HA].failing_migrations if node.has(HA) else ():
@@ -24,7 +24,7 @@ def migration_loop_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Find
                 yield _finding(with_advice_facts(facts), view, service, failing)
 
 
-def _finding(facts: ClusterFacts, view: HaModel, service: ServiceStatus, failing: FailingMigration) -> Finding:
+def _finding(facts: Cluster, view: HaModel, service: ServiceStatus, failing: FailingMigration) -> Finding:
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.guests.placement.prerequisites import why_migration_fails
 

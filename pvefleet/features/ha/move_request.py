@@ -23,8 +23,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.features.guests.steps import guest_state, pending_imports
 from pvefleet.features.guests.steps.diagnosis import migration_diagnosis
@@ -33,10 +31,10 @@ from pvefleet.features.ha import crm_commands
 from pvefleet.features.ha.forced_stop import shutdown_warning
 from pvefleet.features.ha.rule_compliance import evaluate_rules
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import Constraint, kept_together
 from pvefleet.model.ha.rule_kinds import RuleKind
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.names import node_names
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import Verdict
 
 MIGRATE, RELOCATE = "migrate", "relocate"
@@ -89,12 +87,12 @@ class MoveRequest:
     guest: str
     node: str
 
-    def moving_sids(self, facts: ClusterFacts) -> tuple[str, ...]:
+    def moving_sids(self, facts: Cluster) -> tuple[str, ...]:
         """Return the guest's resource ID, followed by those of the guests that move with it."""
         sid = _resolve_sid(facts, self.guest)
         return (sid, *_kept_together_with(facts, sid))
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield findings for guests that move too or block the move, and if HA would drop or revert the move."""
         verdict = crm_commands.crm_accepts_commands(facts)
         if not verdict.met:
@@ -106,20 +104,20 @@ class MoveRequest:
         yield from self._rule_findings(facts, {})
         yield from pending_imports.stale_import_findings(facts, _places(self.node, (sid, *along)))
 
-    def rejection_reason(self, facts: ClusterFacts, planned_moves: Mapping[str, str]) -> str:
+    def rejection_reason(self, facts: Cluster, planned_moves: Mapping[str, str]) -> str:
         """Return why the node is not a suitable target, or an empty string.
 
         *planned_moves* maps other HA resources to the nodes to which they are going to move.
         """
-        if self.node not in build_ha_model(facts).available_nodes.value:
+        if self.node not in facts.ha.available_nodes.value:
             return f"{self.node} is not available to HA"
         for other in self.moving_sids(facts):
             if planned_moves.get(other, self.node) != self.node:
                 return f"the guest is kept together with {other}, which moves to {planned_moves[other]}"
         return next((finding.message for finding in self._rule_findings(facts, planned_moves)), "")
 
-    def _rule_findings(self, facts: ClusterFacts, planned_moves: Mapping[str, str]) -> Iterator[Finding]:
-        view = build_ha_model(facts)
+    def _rule_findings(self, facts: Cluster, planned_moves: Mapping[str, str]) -> Iterator[Finding]:
+        view = facts.ha
         sid, *along = self.moving_sids(facts)
         for rule in _rules_of(facts, (sid, *along)):
             if rule.kind is RuleKind.RESOURCE_AFFINITY:
@@ -135,9 +133,9 @@ class MoveRequest:
                 fix = _CHOOSE_ALLOWED_NODE if forbidden else ()
                 yield HA_WOULD_MIGRATE_BACK.finding(sid, reason, fix=fix, guest=self.guest)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Record the guest's current node and the node on which the command runs."""
-        view = build_ha_model(facts)
+        view = facts.ha
         sid = _resolve_sid(facts, self.guest)
         service, resource = view.services.get(sid), view.resources.value.get(sid)
         if service is None or resource is None or view.manager is None:
@@ -148,7 +146,7 @@ class MoveRequest:
             state = view.node_states.get(self.node, "unknown")
             raise Refused(f"cannot move {sid} to {self.node}: the node's HA state is {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
-        names = node_names(facts)
+        names = facts.names
         along, home = _kept_together_with(facts, sid), names.in_cluster(service.node)
         movers = filter(None, map(view.resources.value.get, (sid, *along)))
         stopped = {mover.sid for mover in movers if mover.state in ("stopped", "disabled")}
@@ -200,7 +198,7 @@ def _places(node: str, sids: tuple[str, ...]) -> Iterator[pending_imports.Place]
     return ((node, int(sid.partition(":")[2])) for sid in sids)
 
 
-def _has_moved(facts: ClusterFacts, *, promise: GuestPromise) -> Verdict:
+def _has_moved(facts: Cluster, *, promise: GuestPromise) -> Verdict:
     """Check that HA has the guest on the promised node. If the move has failed, report the guest's state and tasks."""
     verdict = crm_commands.is_resource_on_node(facts, sid=promise.sid, node=promise.node)
     if not verdict.final:
@@ -208,9 +206,9 @@ def _has_moved(facts: ClusterFacts, *, promise: GuestPromise) -> Verdict:
     return replace(verdict, why=guest_state.guests_as_promised(facts, promises=(promise,)).why or verdict.why)
 
 
-def _resolve_sid(facts: ClusterFacts, guest: str) -> str:
+def _resolve_sid(facts: Cluster, guest: str) -> str:
     """Resolve the operator's name for a guest to its resource ID. Raise UsageError if HA does not manage the guest."""
-    view = build_ha_model(facts)
+    view = facts.ha
     if not view.resources.is_read:
         raise Refused("the HA resource configuration could not be read")
     known, named = _sids_by_vmid(facts), _vmids_by_name(facts).get(guest, ())
@@ -230,32 +228,32 @@ def _resolve_sid(facts: ClusterFacts, guest: str) -> str:
 
 
 @cached_per_facts
-def _sids_by_vmid(facts: ClusterFacts) -> Mapping[str, str]:
-    return {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in build_ha_model(facts).guests.or_else({}).items()}
+def _sids_by_vmid(facts: Cluster) -> Mapping[str, str]:
+    return {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in facts.ha.guests.or_else({}).items()}
 
 
 @cached_per_facts
-def _vmids_by_name(facts: ClusterFacts) -> Mapping[str, Sequence[str]]:
+def _vmids_by_name(facts: Cluster) -> Mapping[str, Sequence[str]]:
     vmids = defaultdict(list)
     for node in facts.responding_nodes:
-        if guests := node[GUESTS].listed.or_none:
+        if guests := node.local_guests.or_none:
             for guest in (*guests.vms, *guests.containers):
                 vmids[guest.name].append(str(guest.vmid))
     return vmids
 
 
 @cached_per_facts
-def _active_rules(facts: ClusterFacts) -> tuple[Constraint, ...]:
+def _active_rules(facts: Cluster) -> tuple[Constraint, ...]:
     """Return the rules and groups that the CRM applies."""
     return tuple(
         evaluation.constraint
-        for evaluation in evaluate_rules(build_ha_model(facts))
+        for evaluation in evaluate_rules(facts.ha)
         if not (evaluation.conflicts or evaluation.constraint.disabled)
     )
 
 
 @cached_per_facts
-def _rule_positions(facts: ClusterFacts) -> Mapping[str, Sequence[int]]:
+def _rule_positions(facts: Cluster) -> Mapping[str, Sequence[int]]:
     positions = defaultdict(list)
     for position, rule in enumerate(_active_rules(facts)):
         for sid in rule.resources:
@@ -263,22 +261,22 @@ def _rule_positions(facts: ClusterFacts) -> Mapping[str, Sequence[int]]:
     return positions
 
 
-def _rules_of(facts: ClusterFacts, sids: Sequence[str]) -> list[Constraint]:
+def _rules_of(facts: Cluster, sids: Sequence[str]) -> list[Constraint]:
     """Return the active rules and groups that list any of *sids*, in the order of their files."""
     positions = {position for sid in sids for position in _rule_positions(facts).get(sid, ())}
     return [_active_rules(facts)[position] for position in sorted(positions)]
 
 
 @cached_per_facts
-def _together(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
+def _together(facts: Cluster) -> Mapping[str, frozenset[str]]:
     return kept_together(_active_rules(facts))
 
 
-def _kept_together_with(facts: ClusterFacts, sid: str) -> tuple[str, ...]:
+def _kept_together_with(facts: Cluster, sid: str) -> tuple[str, ...]:
     return tuple(sorted(other for other in _together(facts).get(sid, ()) if other != sid))
 
 
-def _separated_pairs(facts: ClusterFacts, rule: Constraint, movers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+def _separated_pairs(facts: Cluster, rule: Constraint, movers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
     """Yield pairs of one of the *movers* and a resource from which *rule* keeps it apart, or a companion of one."""
     mover = next((sid for sid in movers if sid in rule.resources), None)
     if rule.positive is False and mover is not None:

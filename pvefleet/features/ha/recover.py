@@ -18,7 +18,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
@@ -45,11 +44,9 @@ from pvefleet.features.ha.resource_steps import (
 )
 from pvefleet.features.ha.rule_settings import require_group_support, require_rule_support
 from pvefleet.features.ha.rule_steps import RuleChange
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.guests.running import has_process
 from pvefleet.model.ha.rule_kinds import RuleKind
-from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
 _START_TIMEOUT = 300.0
@@ -115,11 +112,11 @@ class RecoverGuest(Procedure[Premise]):
         if outcome.stuck:
             yield pvefleet_step("Choose another recovery option", TaskCall("ha.recover", self.guest))
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield a finding if the method shuts down a running guest, or if a lock or an import blocks the start."""
         resource = diagnose_resource(facts, self.guest)
         guest = resource.guest
-        if self.way == RESTART and guest.lock and not guest.has_running_task:
+        if self.way == RESTART and guest.lock and not guest.has_running_task.is_yes:
             message = f"guest {guest.vmid} is locked ({guest.lock}), so HA could not start it"
             yield GUEST_IS_LOCKED.finding(str(guest.vmid), message, fix=unlock_advice(facts, guest).fix())
         if self.way != STOP:
@@ -137,7 +134,7 @@ class RecoverGuest(Procedure[Premise]):
                 guests=resource.guest.vmid,
             )
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Record the resource's state. Raise if it needs no recovery or if the method does not apply to it."""
         resource = diagnose_resource(facts, self.guest)
         if resource.stuck_state is None:
@@ -158,7 +155,7 @@ class RecoverGuest(Procedure[Premise]):
             rules=_relaxed_rule_changes(facts, resource) if self.way == WIDEN else (),
         )
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """State the guest's downtime, and the data that a recovery from a replica loses."""
         sids = [premise.sid]
         if self.way == KEEP:
@@ -193,7 +190,7 @@ def _verification(premise: Premise, *, running: bool) -> tuple[Step, ...]:
     return guest_state.verification_step((promise,), timeout=_START_TIMEOUT)
 
 
-def _relaxed_rule_changes(facts: ClusterFacts, resource: StuckResource) -> tuple[RuleChange, ...]:
+def _relaxed_rule_changes(facts: Cluster, resource: StuckResource) -> tuple[RuleChange, ...]:
     relaxation = smallest_relaxation(facts, resource)
     for rule in relaxation.changes if relaxation else ():
         (require_group_support if rule.before.type == RuleKind.GROUP else require_rule_support)(resource.ha, rule.name)
@@ -291,15 +288,15 @@ def _start_step(premise: Premise, current: HaSettings | None) -> ActionStep:
     )
 
 
-def _has_no_other_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings) -> Verdict:
+def _has_no_other_settings(facts: Cluster, *, sid: str, wanted: HaSettings) -> Verdict:
     """Check that the operator has not added the removed resource again with other settings, which must be kept."""
-    resources = build_ha_model(facts).resources.value
+    resources = facts.ha.resources.value
     if sid not in resources or has_settings(facts, sid=sid, wanted=wanted).met:
         return MET
     return failed_permanently(f"{sid} is an HA resource again, with other settings")
 
 
-def _start_attempt_over(facts: ClusterFacts, *, sid: str) -> Verdict:
+def _start_attempt_over(facts: Cluster, *, sid: str) -> Verdict:
     """Check that HA has started the guest or has set ``error`` again.
 
     The verification step reports the error. Failing here would leave the run open and block the next ``ha.recover``.
@@ -308,33 +305,33 @@ def _start_attempt_over(facts: ClusterFacts, *, sid: str) -> Verdict:
     return MET if verdict.final else verdict
 
 
-def _has_start_begun(facts: ClusterFacts, *, sid: str) -> Verdict:
-    service = build_ha_model(facts).services.get(sid)
+def _has_start_begun(facts: Cluster, *, sid: str) -> Verdict:
+    service = facts.ha.services.get(sid)
     return MET if service and service.state != STOPPED else unmet(f"the CRM has not begun to start {sid} yet")
 
 
-def _is_error_cleared(facts: ClusterFacts, *, sid: str) -> Verdict:
-    service = build_ha_model(facts).services.get(sid)
+def _is_error_cleared(facts: Cluster, *, sid: str) -> Verdict:
+    service = facts.ha.services.get(sid)
     return unmet(f"HA resource {sid} is still in error state") if service and service.state == "error" else MET
 
 
-def is_resource_reset(facts: ClusterFacts, *, sid: str) -> Verdict:
+def is_resource_reset(facts: Cluster, *, sid: str) -> Verdict:
     """Check that the CRM has cleared the resource's error or has stopped looking for a recovery node."""
-    service = build_ha_model(facts).services.get(sid)
+    service = facts.ha.services.get(sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")
     return MET if service.state == STOPPED else unmet(f"HA resource {sid} is still in state {service.state}")
 
 
-def is_not_running_anywhere(facts: ClusterFacts, *, vmid: int) -> Verdict:
+def is_not_running_anywhere(facts: Cluster, *, vmid: int) -> Verdict:
     """Check that no node reports a process of the guest. HA considers its node fenced and would start it again."""
-    running_on = [node.name for node in facts.responding_nodes if has_process(facts, node.name, vmid)]
+    running_on = [node.name for node in facts.responding_nodes if facts.has_process(vmid, on=node.name).is_yes]
     return unmet(f"guest {vmid} is running on {running_on[0]}") if running_on else MET
 
 
-def is_guest_unlocked(facts: ClusterFacts, *, vmid: int) -> Verdict:
+def is_guest_unlocked(facts: Cluster, *, vmid: int) -> Verdict:
     """Check that the guest is not locked. A lock would make the start fail and put the resource in error again."""
-    guest = guests_by_vmid(facts).get(vmid)
+    guest = facts.guests_by_vmid.get(vmid)
     if guest is None or guest.lock is None:
         return unmet(f"the configuration of guest {vmid} could not be read")
     if guest.lock:

@@ -9,7 +9,6 @@ from pvefleet.cli.change import ChangeOptions, run_change
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import ExitCode, Refused, UsageError
 from pvefleet.engine.reports.runs import PlanReport, RunReport
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.ha import guest_journal
 from pvefleet.features.ha.manage_resources import RemoveGuests
 from pvefleet.features.ha.recover import RecoverGuest
@@ -18,8 +17,8 @@ from pvefleet.features.ha.recover_methods import REMOVE, recovery_methods
 from pvefleet.features.ha.recover_report import HaRecoveryMethod, RecoverReport
 from pvefleet.features.ha.status_findings import manager_findings
 from pvefleet.features.reporting.fields import common_fields
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.membership import membership
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 
 _RUNS = {GuestState.RUNNING: True, GuestState.STOPPED: False}
@@ -47,7 +46,7 @@ def recover_resource(
 
 
 def _report(
-    fleet: Fleet, facts: ClusterFacts, resource: StuckResource, methods: Sequence[HaRecoveryMethod]
+    fleet: Fleet, facts: Cluster, resource: StuckResource, methods: Sequence[HaRecoveryMethod]
 ) -> RecoverReport:
     argv = guest_journal.journalctl_argv(resource.sid)
     journals = fleet.fan_out(
@@ -58,7 +57,7 @@ def _report(
     journal_texts = {journal.node: journal.value.text for journal in journals if journal.value}
     findings = [
         *manager_findings(facts, resource.ha, facts.cluster or facts.here or "cluster"),
-        *unreachable_node_findings(facts, membership(facts)),
+        *unreachable_node_findings(facts, facts.membership),
     ]
     # A node that is down is often the reason for running this command, so it must not affect the exit code.
     report_fields: Any = common_fields(facts, findings) | {"exit_code": ExitCode.OK}

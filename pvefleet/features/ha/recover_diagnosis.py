@@ -10,7 +10,6 @@ from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import with_program_name
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -29,12 +28,12 @@ from pvefleet.features.ha.resource_steps import HaSettings, settings_of
 from pvefleet.features.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.features.ha.rule_settings import configured_groups, configured_rules, with_group, with_rules
 from pvefleet.features.ha.rule_steps import RuleChange
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.ha.rule_conflicts import Constraint
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import resolve_rules
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.names import node_names
+from pvefleet.model.ha.state import HaModel
 
 READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM, LOCAL_VOLUMES})
 
@@ -81,9 +80,9 @@ class StuckResource:
         return self.stuck_state is StuckState.ERROR and self.crm_node != self.guest.node
 
 
-def diagnose_resource(facts: ClusterFacts, selector: str) -> StuckResource:
+def diagnose_resource(facts: Cluster, selector: str) -> StuckResource:
     """Return the HA state of the single guest that the selector *selector* matches. Requires :data:`READS`."""
-    ha = build_ha_model(facts)
+    ha = facts.ha
     guests = match_guests(facts, parse(selector)).guests
     if not ha.resources.is_read or ha.manager is None or not guests:
         raise Refused("the HA status or the guest list could not be read")
@@ -122,7 +121,7 @@ class RuleRelaxation:
     loses_data: bool
 
 
-def smallest_relaxation(facts: ClusterFacts, resource: StuckResource) -> RuleRelaxation | None:
+def smallest_relaxation(facts: Cluster, resource: StuckResource) -> RuleRelaxation | None:
     """Return the smallest change of rules that lets HA recover the guest, or None if the rules are not the cause.
 
     A change of a single rule is preferred to a change of all rules together.
@@ -153,7 +152,7 @@ def _restricting_rules(ha: HaModel, sid: str) -> Iterator[Constraint]:
                 yield rule
 
 
-def _relaxations_of(facts: ClusterFacts, ha: HaModel, rule: Constraint) -> Iterator[RuleChange]:
+def _relaxations_of(facts: Cluster, ha: HaModel, rule: Constraint) -> Iterator[RuleChange]:
     """Yield the possible relaxations of a rule.
 
     A resource affinity rule is disabled. A node affinity rule or group is made non-strict, after which HA may choose
@@ -167,13 +166,13 @@ def _relaxations_of(facts: ClusterFacts, ha: HaModel, rule: Constraint) -> Itera
     yield RuleChange(rule.name, before, before.with_options({"strict": "", "restricted": ""}), unmanaged)
     if rule.positive:
         lowest = min((priority for _, priority in before.nodes), default=0)
-        names = node_names(facts)
+        names = facts.names
         for node in sorted(ha.available_nodes.value.difference(rule.target_nodes(ha.nodes))):
             nodes = tuple(sorted((*before.nodes, (names.in_cluster(node), lowest))))
             yield RuleChange(rule.name, before, replace(before, nodes=nodes), unmanaged)
 
 
-def _with_changes(facts: ClusterFacts, ha: HaModel, changes: Sequence[RuleChange]) -> HaModel:
+def _with_changes(facts: Cluster, ha: HaModel, changes: Sequence[RuleChange]) -> HaModel:
     for change in changes:
         if change.before.type == RuleKind.GROUP:
             ha = with_group(facts, ha, change.name, change.after, {})
@@ -182,7 +181,7 @@ def _with_changes(facts: ClusterFacts, ha: HaModel, changes: Sequence[RuleChange
     return ha
 
 
-def _blocker_and_data_loss(facts: ClusterFacts, guest: Guest, target: str) -> tuple[str, bool]:
+def _blocker_and_data_loss(facts: Cluster, guest: Guest, target: str) -> tuple[str, bool]:
     """Return why the guest could not run on *target*, and whether it would start from a replica there.
 
     HA checks neither: it moves the configuration, and a guest that cannot start ends in state ``error`` there.
@@ -194,7 +193,7 @@ def _blocker_and_data_loss(facts: ClusterFacts, guest: Guest, target: str) -> tu
     return ("", bool(requirements.disks)) if fit.may_try else (fit.why, False)
 
 
-def stuck_reasons(facts: ClusterFacts, resource: StuckResource) -> Iterator[str]:
+def stuck_reasons(facts: Cluster, resource: StuckResource) -> Iterator[str]:
     """Yield a clause for each cause of the resource's problem that the cluster's state shows."""
     if resource.stuck_state is StuckState.RECOVERY:
         yield f"{resource.crm_node} was fenced"

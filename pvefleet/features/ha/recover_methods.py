@@ -6,18 +6,18 @@ from collections.abc import Iterator
 
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.ha.forced_stop import shutdown_warning
 from pvefleet.features.ha.recover_diagnosis import RuleRelaxation, StuckResource, StuckState, smallest_relaxation
 from pvefleet.features.ha.recover_report import HaRecoveryMethod
 from pvefleet.features.ha.rule_steps import RuleChange, describe_rule
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.ha.rule_kinds import RuleKind
 
 KEEP, RESTART, STOP, WIDEN, REMOVE = "keep", "restart", "stop", "widen", "remove"
 
 
-def recovery_methods(facts: ClusterFacts, resource: StuckResource) -> tuple[HaRecoveryMethod, ...]:
+def recovery_methods(facts: Cluster, resource: StuckResource) -> tuple[HaRecoveryMethod, ...]:
     """Return the recovery methods for a resource, the least disruptive first; none if it needs no recovery."""
     if resource.stuck_state is None:
         return ()
@@ -59,7 +59,7 @@ def _methods_for_error(resource: StuckResource) -> Iterator[HaRecoveryMethod]:
         yield _manual_failover_method(resource)
 
 
-def _methods_for_recovery(facts: ClusterFacts, resource: StuckResource) -> Iterator[HaRecoveryMethod]:
+def _methods_for_recovery(facts: Cluster, resource: StuckResource) -> Iterator[HaRecoveryMethod]:
     vmid, lost = resource.guest.vmid, resource.guest.node
     for node, state in sorted(resource.ha.node_states.items()):
         if state == "maintenance":

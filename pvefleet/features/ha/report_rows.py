@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.report import (
     Compliance,
@@ -24,6 +23,7 @@ from pvefleet.features.ha.report import (
     StateCount,
 )
 from pvefleet.features.ha.rule_compliance import RuleEvaluation, worst_compliance
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.state import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode
 
@@ -32,7 +32,7 @@ _INACTIVE_STATES = frozenset({"stopped", "freeze", "error", "request_start"})
 _TYPES = {"vm": "qemu", "ct": "lxc"}
 
 
-def service_rows(facts: ClusterFacts, view: HaModel, evaluations: Sequence[RuleEvaluation]) -> tuple[HaServiceRow, ...]:
+def service_rows(facts: Cluster, view: HaModel, evaluations: Sequence[RuleEvaluation]) -> tuple[HaServiceRow, ...]:
     """Return a row for each resource that is configured or still in the manager status, sorted by VMID."""
     placements: dict[str, list[Placement]] = defaultdict(list)
     for evaluation in evaluations:
@@ -117,7 +117,7 @@ def _display_state(view: HaModel, sid: str, resource: HaResource | None, service
     return service.state
 
 
-def _moving_seconds(facts: ClusterFacts) -> dict[tuple[str, int], float]:
+def _moving_seconds(facts: Cluster) -> dict[tuple[str, int], float]:
     """Return how long each migration has been running, by source node and VMID."""
     return {
         (node.name, migration.vmid): node[HA].clock - migration.since

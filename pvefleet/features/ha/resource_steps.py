@@ -17,13 +17,13 @@ from pvefleet.engine.comment_commands import with_comment_change, with_comments
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.steps import ActionOptions, ActionStep, Diagnosis, Revert
 from pvefleet.engine.targets import Access, resource_targets
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps import pending_imports
 from pvefleet.model import cluster_health
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.nodes.releases import pve_release
 from pvefleet.model.runs.storage import prefer_writable
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
@@ -97,12 +97,12 @@ def settings_of(resource: HaResource, wanted: str = "", replaced: str | None = N
     return HaSettings(state, tuple(sorted(options.items())))
 
 
-def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None, replaced: str | None = None) -> Verdict:
+def has_settings(facts: Cluster, *, sid: str, wanted: HaSettings | None, replaced: str | None = None) -> Verdict:
     """Check that the resource has the *wanted* settings or, if *wanted* is None, that it is not an HA resource.
 
     *replaced* is the comment that the resource had before the change.
     """
-    resources = build_ha_model(facts).resources.value
+    resources = facts.ha.resources.value
     current = settings_of(resources[sid], wanted.comment if wanted else "", replaced) if sid in resources else None
     if current == wanted:
         return MET
@@ -111,9 +111,9 @@ def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None, re
     return unmet(f"HA resource {sid} is currently set to {_describe_settings(current)}")
 
 
-def has_reached_state(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
+def has_reached_state(facts: Cluster, *, sid: str, state: str) -> Verdict:
     """Check that the CRM has brought the resource to *state*. An empty *state* means that it no longer manages it."""
-    view = build_ha_model(facts)
+    view = facts.ha
     service = view.services.get(sid)
     if state in ("", IGNORED):
         return MET if service is None else unmet(f"the CRM still manages {sid}")
@@ -127,13 +127,13 @@ def has_reached_state(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
     return MET if wanted == STOPPED or service.running else unmet(f"HA resource {sid} is still starting")
 
 
-def is_ha_not_disarmed(facts: ClusterFacts) -> Verdict:
+def is_ha_not_disarmed(facts: Cluster) -> Verdict:
     """Check that HA is not disarmed. While it is, commands succeed but are lost or wait until HA is armed."""
-    view = build_ha_model(facts)
+    view = facts.ha
     return unmet(f"HA is {view.manager.disarm.state}") if view.manager and view.manager.disarm else MET
 
 
-def ha_manager_node(facts: ClusterFacts, view: HaModel) -> str:
+def ha_manager_node(facts: Cluster, view: HaModel) -> str:
     """Return the node on which to run ``ha-manager``, or an empty string if no node can write to /etc/pve.
 
     The node has the newest release, because an older one drops unknown options from the files that it writes.

@@ -21,11 +21,11 @@ from pvefleet.core.findings.ha import (
     RULES_WITH_PVE8_NODE,
 )
 from pvefleet.core.formatting import count
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.pve.ha import HA, HaFacts
 from pvefleet.features.ha.report import Compliance
 from pvefleet.features.ha.rule_compliance import RuleEvaluation
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import Constraint
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.state import HaModel
@@ -118,7 +118,7 @@ def _migration_blockers(view: HaModel) -> list[str]:
     return evidence
 
 
-def ha_file_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
+def ha_file_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield findings for nodes whose HA files differ from the copy in *view*, and for an unused fence.cfg."""
     if view.files is None:
         return
@@ -137,7 +137,7 @@ def ha_file_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
         yield FENCE_CFG_UNUSED.finding(facts.cluster or "cluster", message, node=view.source_node)
 
 
-def ha_source_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
+def ha_source_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield findings for HA sources that could not be read or parsed. Shared files are reported for one node only."""
     for node in facts.responding_nodes:
         if node.has(HA):

@@ -14,17 +14,15 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import Selector, TermKind, parse
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.ha.rule_settings import NEGATIVE, RuleSettings
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import all_constraints
 from pvefleet.model.ha.state import HaModel
-from pvefleet.model.membership import membership
-from pvefleet.model.names import node_names
 from pvefleet.model.nodes.releases import NEGATIVE_RULES_SINCE, pve_release
 
 
@@ -67,7 +65,7 @@ def not_an_ha_resource(vmid: int) -> UsageError:
     )
 
 
-def select_ha_resources(facts: ClusterFacts, view: HaModel, selector_text: str) -> tuple[str, ...]:
+def select_ha_resources(facts: Cluster, view: HaModel, selector_text: str) -> tuple[str, ...]:
     """Return the IDs of the HA resources that a selector matches. A guest given by VMID or name must be one."""
     selector = parse(selector_text)
     chosen, managed = match_guests(facts, selector).guests, view.resources.or_none
@@ -91,7 +89,7 @@ def _is_named_explicitly(guest: Guest, selector: Selector) -> bool:
 
 
 def requested_rule(
-    facts: ClusterFacts, view: HaModel, name: str, request: RuleRequest, before: RuleSettings | None
+    facts: Cluster, view: HaModel, name: str, request: RuleRequest, before: RuleSettings | None
 ) -> RuleSettings:
     """Return the settings of a rule after applying *request* to *before*, which is None for a new rule."""
     if before is None:
@@ -112,7 +110,7 @@ def requested_rule(
     return settings
 
 
-def requested_group(facts: ClusterFacts, request: RuleRequest, before: RuleSettings | None) -> RuleSettings:
+def requested_group(facts: Cluster, request: RuleRequest, before: RuleSettings | None) -> RuleSettings:
     """Return the settings of a group after applying *request* to *before*, which is None for a new group."""
     settings = before or RuleSettings(RuleKind.GROUP, (), ())
     if request.prefer or request.avoid:
@@ -152,7 +150,7 @@ def _require_matching_type(name: str, request: RuleRequest, rule: RuleSettings) 
         raise UsageError(message, hint="create a separate resource affinity rule")
 
 
-def _members(facts: ClusterFacts, view: HaModel, request: RuleRequest, before: RuleSettings) -> tuple[str, ...]:
+def _members(facts: Cluster, view: HaModel, request: RuleRequest, before: RuleSettings) -> tuple[str, ...]:
     """Return the rule's new resources. If they change, non-HA guests are dropped, because ha-manager rejects them."""
     sids = requested_members(facts, view, request, before.guests)
     if sids == set(before.guests):
@@ -160,7 +158,7 @@ def _members(facts: ClusterFacts, view: HaModel, request: RuleRequest, before: R
     return tuple(sorted(sids.intersection(view.resources.value)))
 
 
-def requested_members(facts: ClusterFacts, view: HaModel, request: RuleRequest, before: Collection[str]) -> set[str]:
+def requested_members(facts: Cluster, view: HaModel, request: RuleRequest, before: Collection[str]) -> set[str]:
     """Return the resources of a rule or group after applying *request* to the current ones in *before*."""
     sids = set(select_ha_resources(facts, view, request.guests) if request.guests else before)
     sids.update(select_ha_resources(facts, view, request.add_guests) if request.add_guests else ())
@@ -178,7 +176,7 @@ def has_resource_affinity(view: HaModel, guests: Collection[str]) -> bool:
 
 
 def requested_nodes(
-    facts: ClusterFacts, request: RuleRequest, *, equal_priority: bool = False, negative: bool = False
+    facts: Cluster, request: RuleRequest, *, equal_priority: bool = False, negative: bool = False
 ) -> tuple[tuple[str, int], ...]:
     """Return the nodes that the rule or group must list, with their priorities.
 
@@ -200,14 +198,14 @@ def requested_nodes(
     return tuple(sorted(priorities.items()))
 
 
-def _cluster_nodes(facts: ClusterFacts) -> dict[str, str]:
+def _cluster_nodes(facts: Cluster) -> dict[str, str]:
     """Map both names of each node, in hosts.toml and in the cluster, to its name in the cluster."""
-    names = node_names(facts)
-    peers = [peer.name for peer in membership(facts).peers] or list(names.cluster_names)
+    names = facts.names
+    peers = [peer.name for peer in facts.membership.peers] or list(names.cluster_names)
     return {alias: names.in_cluster(peer) for peer in peers for alias in (names.in_cluster(peer), peer)}
 
 
-def resolve_node_names(facts: ClusterFacts, names: Sequence[str]) -> list[str]:
+def resolve_node_names(facts: Cluster, names: Sequence[str]) -> list[str]:
     """Return the cluster's names for these nodes. Raise UsageError for a node that is not in the cluster."""
     nodes = _cluster_nodes(facts)
     unknown = [name for name in names if name not in nodes]
@@ -218,6 +216,6 @@ def resolve_node_names(facts: ClusterFacts, names: Sequence[str]) -> list[str]:
     return [nodes[name] for name in names]
 
 
-def _all_support_negative_rules(facts: ClusterFacts) -> bool:
-    peers = {peer.name for peer in membership(facts).peers}
+def _all_support_negative_rules(facts: Cluster) -> bool:
+    peers = {peer.name for peer in facts.membership.peers}
     return all(pve_release(node) >= NEGATIVE_RULES_SINCE for node in facts.nodes if node.name in peers)

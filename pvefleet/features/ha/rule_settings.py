@@ -11,10 +11,10 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.comments import withhold
 from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.state import HaModel
-from pvefleet.model.names import NodeNames, node_names
+from pvefleet.model.names import NodeNames
 from pvefleet.model.nodes.releases import FIRST_VERSION_WITH_RULES
 
 POSITIVE, NEGATIVE = "positive", "negative"
@@ -87,9 +87,9 @@ def _nodes(nodes: tuple[tuple[str, int | None], ...]) -> tuple[tuple[str, int], 
     return tuple(sorted((node, priority or 0) for node, priority in nodes))
 
 
-def with_rules(facts: ClusterFacts, view: HaModel, changes: Mapping[str, RuleSettings | None]) -> HaModel:
+def with_rules(facts: Cluster, view: HaModel, changes: Mapping[str, RuleSettings | None]) -> HaModel:
     """Return the HA model with these rules added or replaced. None removes the rule of that name."""
-    names = node_names(facts)
+    names = facts.names
     kept = tuple(rule for rule in view.rules.value if rule.id not in changes)
     new = (_to_ha_rule(name, settings, names) for name, settings in changes.items() if settings)
     return replace(view, rules=view.rules.with_value((*kept, *new)))
@@ -110,13 +110,13 @@ def _to_ha_rule(name: str, settings: RuleSettings, names: NodeNames) -> HaRule:
 
 
 def with_group(
-    facts: ClusterFacts, view: HaModel, name: str, settings: RuleSettings | None, guests: Mapping[str, str]
+    facts: Cluster, view: HaModel, name: str, settings: RuleSettings | None, guests: Mapping[str, str]
 ) -> HaModel:
     """Return the HA model with the group *name* set to *settings*, or removed if that is None.
 
     *guests* maps resource IDs to their new group. An empty name removes the resource from its group.
     """
-    names = node_names(facts)
+    names = facts.names
     others = {key: group for key, group in view.groups.value.items() if key != name}
     if settings:
         options = dict(settings.options)

@@ -15,7 +15,6 @@ from pvefleet.engine.comment_commands import with_comment_change
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
@@ -29,10 +28,10 @@ from pvefleet.features.ha.rule_settings import (
     with_rules,
 )
 from pvefleet.model import cluster_health
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import resolve_rules
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
 READS = frozenset({HA})
@@ -46,13 +45,13 @@ _CRM_REACTION_SECONDS = 15.0
 
 
 def has_rule_settings(
-    facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group: bool, replaced: str | None = None
+    facts: Cluster, *, name: str, wanted: RuleSettings | None, group: bool, replaced: str | None = None
 ) -> Verdict:
     """Check that the rule or group has the *wanted* settings or, if *wanted* is None, that it does not exist.
 
     *replaced* is the comment that the rule or group had before the change.
     """
-    view = build_ha_model(facts)
+    view = facts.ha
     try:
         current = (configured_groups if group else configured_rules)(
             view, wanted.comment if wanted else "", replaced
@@ -67,9 +66,9 @@ def has_rule_settings(
     return unmet(f"{label} exists" if wanted is None else f"{label} is currently set to: {describe_rule(current)}")
 
 
-def is_rule_applied(facts: ClusterFacts, *, name: str) -> Verdict:
+def is_rule_applied(facts: Cluster, *, name: str) -> Verdict:
     """Check that the CRM does not drop the rule, as it does with an enabled rule that conflicts with another."""
-    all_rules, dropped, _ = resolve_rules(build_ha_model(facts))
+    all_rules, dropped, _ = resolve_rules(facts.ha)
     for rule in all_rules:
         if rule.kind is not RuleKind.GROUP and rule.name == name and rule.key in dropped:
             return unmet(f"the CRM ignores HA rule {name}: {dropped[rule.key][0]}")
@@ -131,7 +130,7 @@ class RuleChange:
     unmanaged: tuple[str, ...] = field(metadata=stored_as("strange"))
 
 
-def rule_changes_for_removal(facts: ClusterFacts, view: HaModel, sids: Collection[str]) -> tuple[RuleChange, ...]:
+def rule_changes_for_removal(facts: Cluster, view: HaModel, sids: Collection[str]) -> tuple[RuleChange, ...]:
     """Return the changes to the rules that are needed when the resources in *sids* are removed from HA.
 
     A rule with too few remaining resources is removed. A rule that the CRM would drop is left unchanged, because
@@ -176,9 +175,7 @@ def _revert(
     return Revert.on_undo(change_rule_step(name, after, restored, through=through, unmanaged=unmanaged, is_undo=True))
 
 
-def _with_settings(
-    facts: ClusterFacts, ha: HaModel, *, name: str, settings: RuleSettings | None, group: bool
-) -> HaModel:
+def _with_settings(facts: Cluster, ha: HaModel, *, name: str, settings: RuleSettings | None, group: bool) -> HaModel:
     return with_group(facts, ha, name, settings, {}) if group else with_rules(facts, ha, {name: settings})
 
 
@@ -233,10 +230,10 @@ def _describe_nodes(settings: RuleSettings) -> str:
     return ", then ".join(" or ".join(classes[priority]) for priority in sorted(classes, reverse=True))
 
 
-def promises_for_moves(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple[GuestPromise, ...]:
+def promises_for_moves(facts: Cluster, moves: Sequence[GuestMove]) -> tuple[GuestPromise, ...]:
     """Promise that the guests which the plan moves are running afterwards. HA chooses the node."""
     moving = {move.guest for move in moves if move.target and move.starts}
-    guests = guest_inventory(facts).guests
+    guests = facts.guests
     return tuple(GuestPromise(guest.vmid, guest.type, running=True) for guest in guests if guest.vmid in moving)
 
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.engine.commands import Command
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.model.ha.state import SAVED_STATES_FILE, HaModel, build_ha_model
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.ha.state import SAVED_STATES_FILE, HaModel
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _COMMAND_TIMEOUT = 600.0
@@ -75,17 +75,17 @@ def has_saved_states(view: HaModel) -> bool:
     return view.files is not None and SAVED_STATES_FILE in view.files.present
 
 
-def are_states_restored(facts: ClusterFacts) -> Verdict:
+def are_states_restored(facts: Cluster) -> Verdict:
     """Check that the saved requested states have been restored."""
-    view = build_ha_model(facts)
+    view = facts.ha
     if view.files is None:
         return unmet("the HA configuration (/etc/pve/ha) could not be read on any node")
     return unmet("the HA resources are still set to ignored") if has_saved_states(view) else MET
 
 
-def are_all_resources_ignored(facts: ClusterFacts) -> Verdict:
+def are_all_resources_ignored(facts: Cluster) -> Verdict:
     """Check that every resource is set to ``ignored``, except those in state ``error``, which reject the change."""
-    view = build_ha_model(facts)
+    view = facts.ha
 
     in_error = {service.sid for service in view.services.values() if service.state == "error"}
     pending = next(

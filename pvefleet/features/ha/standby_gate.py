@@ -7,28 +7,25 @@ from functools import partial
 
 from pvefleet.core.finding import Severity
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.ha.disarm_steps import armed_model
 from pvefleet.features.ha.resource_steps import STARTED, settings_of
-from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, failed_permanently
 
 
-def started_by_armed_ha(facts: ClusterFacts) -> set[int]:
+def started_by_armed_ha(facts: Cluster) -> set[int]:
     """Return the guests that HA may start once it is armed. A hold has replaced the saved state of its guest."""
-    ha, held = build_ha_model(facts), held_guests(facts).or_else({})
+    ha, held = facts.ha, held_guests(facts).or_else({})
     left_ignored = [sid for sid, resource in ha.resources.value.items() if resource.vmid in held]
     resources = armed_model(ha, left_ignored).resources.value
     return {resource.vmid for resource in resources.values() if settings_of(resource).state == STARTED}
 
 
-def with_standby_gate(
-    step: ActionStep, observe: Callable[[Reads], ClusterFacts], accepted: Collection[str]
-) -> ActionStep:
+def with_standby_gate(step: ActionStep, observe: Callable[[Reads], Cluster], accepted: Collection[str]) -> ActionStep:
     """Return *step* so that it is refused if it starts a guest that a standby has taken over since the plan."""
     if not step.id.startswith(("up/", "ha/arm")):
         return step
@@ -41,7 +38,7 @@ def with_standby_gate(
     return step.with_gate(check, reads=standby.READS)
 
 
-def standbys_allow_start(facts: ClusterFacts, *, vmids: frozenset[int], accepted: frozenset[str]) -> Verdict:
+def standbys_allow_start(facts: Cluster, *, vmids: frozenset[int], accepted: frozenset[str]) -> Verdict:
     """Check that no standby runs one of the guests or has its newer data, unless that risk is *accepted*."""
     for finding in standby.start_findings(facts, vmids, unread_is_note=True):
         if finding.severity is not Severity.INFO and f"{finding.code}:{finding.subject}" not in accepted:

@@ -7,7 +7,6 @@ from dataclasses import replace
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.core.findings.storage import SHARING_NOT_CHECKED
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -24,10 +23,8 @@ from pvefleet.features.ha.checks import ha_report
 from pvefleet.features.ha.report import HaReport
 from pvefleet.features.ha.status_selection import limit_to_guests
 from pvefleet.features.reporting.fields import common_fields
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import membership
-from pvefleet.model.replicas.jobs import replication_view
 
 _GUEST_SECTIONS = (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG)
 """Sections that only read files. The status of storages can take seconds to read and is left to ``cluster.check``."""
@@ -41,13 +38,11 @@ def ha_status(fleet: Fleet, text: str = ALL_GUESTS) -> HaReport:
     return report if selector.text == ALL_GUESTS else limit_to_guests(report, facts, selector)
 
 
-def ha_status_report(facts: ClusterFacts) -> HaReport:
+def ha_status_report(facts: Cluster) -> HaReport:
     """Build the report of ``ha.status`` from *facts*, including the best-practice findings."""
-    report, members = ha_report(facts), membership(facts)
-    ha = build_ha_model(facts)
-    cover = coverage_findings(
-        replication_view(facts), ha, allowed_nodes_by_sid(ha), facts.cluster or facts.here or "cluster"
-    )
+    report, members = ha_report(facts), facts.membership
+    ha = facts.ha
+    cover = coverage_findings(facts.replication, ha, allowed_nodes_by_sid(ha), facts.cluster or facts.here or "cluster")
     about_disks = [finding for finding in cover if finding.code in (HA_NODE_WITHOUT_REPLICA, SHARING_NOT_CHECKED)]
     findings = [*report.findings, *stopped_ha_guest_findings(facts), *best_practice_findings(facts, members)]
     return replace(report, **common_fields(facts, [*findings, *about_disks]))

@@ -31,15 +31,14 @@ from pvefleet.core.findings.ha import (
     WATCHDOG_WITHOUT_QUORUM,
 )
 from pvefleet.core.formatting import count
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.ha.blocked_recovery import blocking_resources, unblocking_steps
 from pvefleet.features.ha.report import HaNodeRow, HaServiceRow, Maintenance, ManagerState
 from pvefleet.features.ha.report_rows import guest_exists, manager_state, node_rows
 from pvefleet.features.ha.rule_compliance import RuleEvaluation
 from pvefleet.features.ha.stopped_services import CRM, LRM, WATCHDOG_MUX, start_services_fix, stopped_units
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import Constraint
 from pvefleet.model.ha.state import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
-from pvefleet.model.membership import is_standalone_host
 from pvefleet.model.quorum.state import just_booted_finding
 from pvefleet.model.services import ServiceState, may_be_booting
 
@@ -53,7 +52,7 @@ _HA_IS_STARTING = "its HA services are not ready yet"
 _UNBLOCK_FIRST = (remark(f"The CRM is blocked. Follow the fix of {NO_CRM_MASTER.code}"),)
 
 
-def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterator[Finding]:
+def manager_findings(facts: Cluster, view: HaModel, subject: str) -> Iterator[Finding]:
     """Yield findings for a missing master, disarmed HA, a stalled command queue and a timestamp in the future.
 
     Without quorum the CRM cannot update its status, so an outdated status is not reported then. A standalone node
@@ -65,7 +64,7 @@ def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterat
     queued = [f"queued CRM command: {line}" for line in queue.lines] if queue else []
     has_managed_resources = any(resource.state != "ignored" for resource in view.resources.or_else({}).values())
     stopped = is_disarmed_by_stopping(view)
-    is_quorate = view.quorate or is_standalone_host(facts)
+    is_quorate = view.quorate or facts.is_standalone
     lacks_master = has_managed_resources and state in (ManagerState.SILENT, ManagerState.NONE)
     if is_quorate and lacks_master and not stopped and (booting := _nodes_with_booting_crm(facts, view)):
         yield from (just_booted_finding(facts.node(name), _HA_IS_STARTING) for name in booting)
@@ -97,7 +96,7 @@ def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterat
         yield HA_STATUS_DATED_IN_FUTURE.finding(master, message)
 
 
-def _nodes_with_booting_crm(facts: ClusterFacts, view: HaModel) -> list[str]:
+def _nodes_with_booting_crm(facts: Cluster, view: HaModel) -> list[str]:
     """Return the nodes whose boot explains that no CRM is the master: the old master, or else all members."""
     members = [lrm for lrm in view.lrms if lrm.member is not False]
     candidates = [lrm for lrm in members if view.manager and lrm.name == view.manager.master_node] or members
@@ -105,7 +104,7 @@ def _nodes_with_booting_crm(facts: ClusterFacts, view: HaModel) -> list[str]:
     return [node.name for node in candidates] if are_booting and not blocking_resources(view) else []
 
 
-def _is_starting_after_boot(facts: ClusterFacts, ha_node: HaNode, unit: str, status_age: float | None) -> bool:
+def _is_starting_after_boot(facts: Cluster, ha_node: HaNode, unit: str, status_age: float | None) -> bool:
     """Check that the CRM or LRM is coming up after a boot, and that its last status is from before that boot."""
     node = facts.node(ha_node.name)
     if ha_node.units is None or stopped_units(ha_node, WATCHDOG_MUX) or not may_be_booting(node, unit):
@@ -113,14 +112,14 @@ def _is_starting_after_boot(facts: ClusterFacts, ha_node: HaNode, unit: str, sta
     return status_age is None or status_age > node.machine.value.uptime
 
 
-def _start_crm_fix(facts: ClusterFacts, view: HaModel) -> Fix:
+def _start_crm_fix(facts: Cluster, view: HaModel) -> Fix:
     """Return the fix that lets a member become the CRM master, preferably one whose watchdog-mux is running."""
     down = [node for node in view.lrms if node.member and stopped_units(node, WATCHDOG_MUX, CRM)]
     down.sort(key=lambda node: len(stopped_units(node, WATCHDOG_MUX)))
     return next(filter(None, (start_services_fix(facts, view, node) for node in down)), ())
 
 
-def lrm_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
+def lrm_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield the findings about each node's LRM, watchdog and HA services, and one for each node in maintenance."""
     rows = {row.name: row for row in node_rows(view)}
     unread = {name for name, seen in view.files.lrms if seen.problem} if view.files else set()
@@ -132,7 +131,7 @@ def lrm_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
         if row.maintenance not in (None, Maintenance.NO, Maintenance.LEAVING):
             yield _maintenance_finding(facts, lrm, row)
         is_quorate_member = view.quorate and lrm.member and lrm.quorate is not False
-        is_standalone = is_standalone_host(facts) and lrm.name == facts.nodes[0].name
+        is_standalone = facts.is_standalone and lrm.name == facts.nodes[0].name
         if view.has_resources and (is_quorate_member or is_standalone) and not is_disarmed_by_stopping(view):
             fix = start_services_fix(facts, view, lrm)
             if not lrm.is_fresh and _is_starting_after_boot(facts, lrm, LRM, lrm.age):
@@ -142,7 +141,7 @@ def lrm_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
             yield from _daemon_findings(lrm, fix)
 
 
-def _maintenance_finding(facts: ClusterFacts, lrm: HaNode, row: HaNodeRow) -> Finding:
+def _maintenance_finding(facts: Cluster, lrm: HaNode, row: HaNodeRow) -> Finding:
     descriptions = {
         Maintenance.REQUESTED: "has been asked to enter maintenance mode, but its LRM has not done so yet",
         Maintenance.DRAINING: "is in maintenance mode, but is not drained yet",

@@ -5,21 +5,20 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.findings import uncertain_match_findings
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.selector import Selector, select
 from pvefleet.features.ha.report import HaReport
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 
 
-def limit_to_guests(report: HaReport, facts: ClusterFacts, selector: Selector) -> HaReport:
+def limit_to_guests(report: HaReport, facts: Cluster, selector: Selector) -> HaReport:
     """Return *report* without the resources, rules, groups and findings that concern only other guests.
 
     The summary, the nodes and the findings about HA as a whole remain, because every resource depends on them.
     """
-    inventory = guest_inventory(facts)
+    inventory = facts.guest_inventory
     # If no node returned a guest list, the selector is not at fault. The findings explain the empty result.
     if not inventory.known and not inventory.guests:
         return report

@@ -6,9 +6,9 @@ The CRM and the LRM both need watchdog-mux, and watchdog-mux needs exclusive acc
 from __future__ import annotations
 
 from pvefleet.core.advice import Fix, manual_step, native_step, remark
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.services import HA_DAEMONS, UNIT_JOURNALS
 from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.ha.state import HaModel, HaNode
 from pvefleet.model.nodes.unit_failures import failure_lines
@@ -42,7 +42,7 @@ def why_lrm_cannot_act(view: HaModel, name: str) -> str:
     return next((f"{unit} is {state} on {name}" for unit, state in stopped.items()), "")
 
 
-def start_services_fix(facts: ClusterFacts, view: HaModel, node: HaNode) -> Fix:
+def start_services_fix(facts: Cluster, view: HaModel, node: HaNode) -> Fix:
     """Return the fix that starts the stopped HA services of *node* in the right order; empty if that cannot help.
 
     While HA is disarmed, the LRM is left to ``ha.arm``, which has pre-checks.
@@ -69,6 +69,6 @@ def start_services_fix(facts: ClusterFacts, view: HaModel, node: HaNode) -> Fix:
     )
 
 
-def _has_logged(facts: ClusterFacts, name: str, error: str) -> bool:
+def _has_logged(facts: Cluster, name: str, error: str) -> bool:
     journal = with_advice_facts(facts).node(name)[UNIT_JOURNALS].or_else({}).get(WATCHDOG_MUX, ())
     return any(error in line for line in failure_lines(journal))

@@ -16,11 +16,10 @@ from pvefleet.core.comments import EXISTING, SUSPENSION_MARKER
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import RULE_SUSPENDED
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import all_constraints
 from pvefleet.model.ha.state import HaModel
-from pvefleet.model.names import node_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,9 +110,9 @@ def with_suspended(view: HaModel, rules: Collection[SuspendedRule], *, suspended
     return view
 
 
-def suspended_rule_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
+def suspended_rule_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield a finding for each rule or group that a drain has suspended and that has not been restored."""
-    names = node_names(facts)
+    names = facts.names
     for rule, pve_name in marked_rules(view):
         if is_suspended(view, rule):
             node = names.in_inventory(pve_name)

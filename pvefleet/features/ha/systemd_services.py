@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from pvefleet.engine.commands import Command
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model import cluster_health
-from pvefleet.model.ha.state import HaModel, build_ha_model, is_lrm_cleanly_stopped
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.ha.state import HaModel, is_lrm_cleanly_stopped
 from pvefleet.model.nodes.releases import lacks_disarm_command
 from pvefleet.model.quorum import expected_votes as expected
-from pvefleet.model.services import ServiceState, service_state
+from pvefleet.model.services import ServiceState
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 LRM_UNIT, CRM_UNIT = "pve-ha-lrm", "pve-ha-crm"
@@ -43,16 +43,16 @@ systemctl disable --now pve-ha-crm
 """
 
 
-def all_support_disarm(facts: ClusterFacts) -> bool:
+def all_support_disarm(facts: Cluster) -> bool:
     """Return whether every responding node supports ``disarm-ha``. Any node may become the master."""
     return all(
         node.version.or_none and not lacks_disarm_command(node.version.value.version) for node in facts.responding_nodes
     )
 
 
-def service_stop_order(facts: ClusterFacts) -> tuple[str, ...]:
+def service_stop_order(facts: Cluster) -> tuple[str, ...]:
     """Return the online nodes in the order in which their HA services are stopped: the master last."""
-    view = build_ha_model(facts)
+    view = facts.ha
     master = view.manager.master_node if view.manager else None
     return tuple(sorted(expected.online_nodes(facts), key=lambda name: (name == master, name)))
 
@@ -74,19 +74,19 @@ def start_commands(nodes: Sequence[str]) -> tuple[Command, ...]:
     return tuple(Command(node, ("systemctl", "enable", "--now", unit), _COMMAND_TIMEOUT) for unit, node in units)
 
 
-def nodes_with_stopped_lrm(facts: ClusterFacts, view: HaModel) -> tuple[str, ...]:
+def nodes_with_stopped_lrm(facts: Cluster, view: HaModel) -> tuple[str, ...]:
     """Return the online nodes whose LRM was stopped cleanly."""
     online = expected.online_nodes(facts)
     return tuple(lrm.name for lrm in view.lrms if lrm.name in online and is_lrm_cleanly_stopped(lrm))
 
 
-def can_stop_ha_services(facts: ClusterFacts, *, offline: Collection[str] = ()) -> Verdict:
+def can_stop_ha_services(facts: Cluster, *, offline: Collection[str] = ()) -> Verdict:
     """Check that every LRM can stop: the master and all running LRMs update their status. Some may be stopped already.
 
     The command queue must be empty. If a stopping LRM began a queued migration, neither the migration nor the stop
     would finish. The nodes in *offline* are skipped.
     """
-    view = build_ha_model(facts)
+    view = facts.ha
     queue = view.files.commands.or_none if view.files else None
     if queue is None:
         return unmet("the CRM command queue could not be read")
@@ -108,14 +108,14 @@ def can_stop_ha_services(facts: ClusterFacts, *, offline: Collection[str] = ()) 
     return unmet(f"the LRM on {unresponsive} is not updating its status") if unresponsive else MET
 
 
-def are_ha_services_stopped(facts: ClusterFacts, *, offline: Collection[str] = ()) -> Verdict:
+def are_ha_services_stopped(facts: Cluster, *, offline: Collection[str] = ()) -> Verdict:
     """Check that the CRM and LRM are stopped on every node and that no watchdog is armed.
 
     The nodes in *offline* are skipped for as long as they are offline.
     """
     skipped = set(offline).intersection(cluster_health.offline_and_unreachable(facts)) if offline else ()
     nodes = [node for node in facts.nodes if node.name not in skipped]
-    states = {(unit, node.name): service_state(node, unit) for unit in (LRM_UNIT, CRM_UNIT) for node in nodes}
+    states = {(unit, node.name): node.service(unit) for unit in (LRM_UNIT, CRM_UNIT) for node in nodes}
     unknown = next((name for (_, name), state in states.items() if not state.is_read), None)
     if unknown:
         return unmet(_unknown_state_message(unknown))
@@ -130,10 +130,10 @@ def _unknown_state_message(node: str) -> str:
     return f"the state of the HA services on {node} is unknown"
 
 
-def are_lrms_active(facts: ClusterFacts) -> Verdict:
+def are_lrms_active(facts: Cluster) -> Verdict:
     """Check that the LRM is active on every online node. An LRM that is still stopping does not count."""
     online = expected.online_nodes(facts)
-    for lrm in build_ha_model(facts).lrms:
+    for lrm in facts.ha.lrms:
         if lrm.name in online and lrm.units is None:
             return unmet(_unknown_state_message(lrm.name))
         if lrm.name in online and lrm.units and lrm.units.lrm is not ServiceState.RUNNING:

@@ -10,7 +10,6 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import GUESTS_WITHOUT_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY, REMAINING_NODES_LOSE_QUORUM
 from pvefleet.core.formatting import size
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.features.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
@@ -26,12 +25,10 @@ from pvefleet.features.ha.rule_settings import configured_rules, require_rule_su
 from pvefleet.features.ha.rule_steps import describe_rule
 from pvefleet.features.ha.what_if_report import GuestForecast, NodeForecast, WhatIfReport
 from pvefleet.features.reporting.fields import common_fields, live_state_finding
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
 from pvefleet.model.ha.state import HaModel, ha_model_for_forecast
-from pvefleet.model.membership import membership
-from pvefleet.model.names import node_names
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.unread_sources import require_read
 
@@ -59,19 +56,19 @@ class Scenario:
 
 
 def simulate_scenario(
-    facts: ClusterFacts, scenario: Scenario, forecast_failover: ForecastFailover | None = None
+    facts: Cluster, scenario: Scenario, forecast_failover: ForecastFailover | None = None
 ) -> WhatIfReport:
     """Simulate the scenario. Requires the HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM sections.
 
     Without *forecast_failover*, the guests that HA does not move are listed, but not judged.
     """
-    members = membership(facts)
+    members = facts.membership
     current = simulated = ha_model_for_forecast(facts)
     if facts.responding_nodes and (not current.resources.is_read or not current.available_nodes.is_read):
         require_read(facts, "ha.files", "quorum", "members")
         raise Refused("the HA resources or the HA node states could not be read")
     lost, drained = (
-        frozenset(map(node_names(facts).in_inventory, resolve_node_names(facts, names)))
+        frozenset(map(facts.names.in_inventory, resolve_node_names(facts, names)))
         for names in (scenario.lost, scenario.drained)
     )
     findings = [*unreachable_node_findings(facts, members)]
@@ -86,7 +83,7 @@ def simulate_scenario(
     estimated = estimate.estimate_placement(facts, simulated, lost=lost, drained=drained)
     outage = outage_of(facts, nodes=lost)
     quorate = keeps_quorum(facts, lost, has_qdevice=outage.qdevice is None)
-    running = (guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
+    running = (guest for guest in facts.guests if guest.state is GuestState.RUNNING)
     left = [guest for guest in running if sid_of(guest) not in estimated.outcomes]
     moves = manual_moves(facts, left, lost, drained, forecast_failover) if forecast_failover else {}
     fates = tuple(_guest_outcomes(facts, simulated, estimated, moves, lost=lost, drained=drained, quorate=quorate))
@@ -115,7 +112,7 @@ def simulate_scenario(
 
 
 def _guest_outcomes(
-    facts: ClusterFacts,
+    facts: Cluster,
     ha: HaModel,
     estimated: Estimate,
     moves: Mapping[int, ManualMove],
@@ -124,7 +121,7 @@ def _guest_outcomes(
     drained: frozenset[str],
     quorate: bool,
 ) -> Iterator[tuple[GuestForecast, tuple[Doubt, ...]]]:
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         outcome = estimated.outcomes.get(sid_of(guest))
         if outcome is None and guest.node not in lost | drained:
             continue
@@ -154,11 +151,11 @@ def _guest_outcomes(
         yield row, doubts
 
 
-def _with_lost_storages(facts: ClusterFacts, rows: Sequence[GuestForecast], outage: Outage) -> Iterator[GuestForecast]:
+def _with_lost_storages(facts: Cluster, rows: Sequence[GuestForecast], outage: Outage) -> Iterator[GuestForecast]:
     """Yield *rows*, corrected for the guests that have a disk on a storage whose provider goes down."""
     recovered = {row.vmid for row in rows if row.fate is OutcomeKind.RECOVERED and row.runs}
     for row in rows:
-        storages = outage.storages_of(guests_by_vmid(facts)[row.vmid])
+        storages = outage.storages_of(facts.guests_by_vmid[row.vmid])
         if not storages or row.fate is OutcomeKind.STUCK:
             yield row
             continue
@@ -179,12 +176,12 @@ def _non_ha_outcome(guest: Guest, move: ManualMove | None, *, is_lost: bool) -> 
 
 
 def _node_outcomes(
-    facts: ClusterFacts, ha: HaModel, guests: Sequence[GuestForecast], unavailable: frozenset[str]
+    facts: Cluster, ha: HaModel, guests: Sequence[GuestForecast], unavailable: frozenset[str]
 ) -> Iterator[NodeForecast]:
-    known = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
+    known = {sid_of(guest): guest for guest in facts.guests}
     running = {sid for sid, guest in known.items() if guest.state is GuestState.RUNNING}
     before = Counter(known[sid].node for sid in running)
-    memory = {node.name: node[ROOM].machinery.or_none for node in facts.responding_nodes if node.has(ROOM)}
+    memory = {node.name: node.hardware.or_none for node in facts.responding_nodes if node.has(ROOM)}
     arrivals: Counter[str] = Counter()
     departures: Counter[str] = Counter()
     arriving: Counter[str] = Counter()
@@ -210,7 +207,7 @@ def _node_outcomes(
 
 
 def _findings(
-    facts: ClusterFacts,
+    facts: Cluster,
     guests: Sequence[GuestForecast],
     nodes: Sequence[NodeForecast],
     lost: Sequence[str],

@@ -13,9 +13,10 @@ from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.steps import OnResume, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.features.diagnosis.boot_check import checks
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.verdict import MET, Blocker, Verdict, unmet
 
@@ -23,7 +24,7 @@ READS = checks.READS
 _GATE_TIMEOUT = 120.0
 
 
-def findings(facts: ClusterFacts, nodes: Collection[str]) -> Iterator[Finding]:
+def findings(facts: Cluster, nodes: Collection[str]) -> Iterator[Finding]:
     """Yield the findings about the next boot of *nodes*. Certain failures and timeouts are acceptable, so they block.
 
     The guests are left out, because a reboot by pvefleet brings them back.
@@ -35,7 +36,7 @@ def findings(facts: ClusterFacts, nodes: Collection[str]) -> Iterator[Finding]:
             yield from _unread_findings(node, checks.unread_of(outcomes))
 
 
-def _unread_findings(node: NodeFacts, unread: Sequence[Seen[Any]]) -> Iterator[Finding]:
+def _unread_findings(node: ClusterNode, unread: Sequence[Seen[Any]]) -> Iterator[Finding]:
     """Yield one blocking finding if any source has timed out, and a warning for each source that has failed."""
     timed_out = [seen for seen in unread if seen.kind is ProblemKind.TIMED_OUT]
     failed = [seen for seen in unread if seen.kind is not ProblemKind.TIMED_OUT]
@@ -46,7 +47,7 @@ def _unread_findings(node: NodeFacts, unread: Sequence[Seen[Any]]) -> Iterator[F
         yield replace(finding, severity=Severity.WARNING, acceptable=False)
 
 
-def has_no_known_boot_failure(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
+def has_no_known_boot_failure(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the next boot of *node* has no certain failure that the operator has not accepted."""
     polled = facts.responding_node(node)
     if polled is None or not polled.sections >= READS:
@@ -61,7 +62,7 @@ def has_no_known_boot_failure(facts: ClusterFacts, *, node: str, accepted: Seque
     return Verdict(False, why, final=is_certain, blocker=blocker)
 
 
-def _blocking_findings(facts: ClusterFacts, node: str, accepted: Sequence[str]) -> dict[str, Finding]:
+def _blocking_findings(facts: Cluster, node: str, accepted: Sequence[str]) -> dict[str, Finding]:
     """Return the findings that stop a reboot of *node*, by their ``CODE:SUBJECT``."""
     blocking = {}
     for finding in findings(facts, (node,)):
@@ -71,7 +72,7 @@ def _blocking_findings(facts: ClusterFacts, node: str, accepted: Sequence[str]) 
     return blocking
 
 
-def _fix(_facts: ClusterFacts, *, node: str, risks: Sequence[str]) -> Fix:
+def _fix(_facts: Cluster, *, node: str, risks: Sequence[str]) -> Fix:
     accept = accept_step(*risks, condition=f"To reboot {node} without a fix")
     return (
         replace(accept, text=f"{accept.text} to run.resume"),
@@ -95,7 +96,7 @@ def check_step(node: str, accepted: Sequence[str]) -> VerificationStep:
     )
 
 
-def _remaining_risks(facts: ClusterFacts, *, node: str) -> str:
+def _remaining_risks(facts: Cluster, *, node: str) -> str:
     return "; ".join(f"note: {finding.message} ({finding.code})" for finding in findings(facts, (node,)))
 
 

@@ -24,10 +24,10 @@ from pvefleet.core.findings.ceph import CEPH_NEEDS_NODE, REBOOT_CANNOT_FINISH, S
 from pvefleet.core.findings.drain import CEPH_STATUS_UNKNOWN
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP, NOOUT_KEY
 from pvefleet.model.ceph import faults as ceph_faults
 from pvefleet.model.ceph import health as ceph_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Check, Verdict
 
 RECOVERY_READS = frozenset({CEPH})
@@ -63,7 +63,7 @@ class CephBefore:
     through: tuple[str, ...] = field(compare=False)
 
 
-def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
+def findings(facts: Cluster, nodes: Sequence[str]) -> Iterator[Finding]:
     """Yield Ceph's objections to taking *nodes* down one at a time, and the nodes for which Ceph gives no answer."""
     yield from ceph_health.noout_findings(facts)
     for node in nodes:
@@ -83,7 +83,7 @@ def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
             yield SINGLE_REPLICA_DURING_OUTAGE.finding(pool.name, message, pool=pool.name)
 
 
-def recovery_findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
+def recovery_findings(facts: Cluster, nodes: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if a fault would fail the wait for Ceph after the reboot of the first of *nodes*.
 
     A daemon that is down on the first node is no such fault, because the reboot may repair it. Nothing is added to a
@@ -98,7 +98,7 @@ def recovery_findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Fin
         yield REBOOT_CANNOT_FINISH.finding(facts.cluster or "cluster", message, obstacles)
 
 
-def _recovery_obstacles(facts: ClusterFacts, first: str) -> Iterator[str]:
+def _recovery_obstacles(facts: Cluster, first: str) -> Iterator[str]:
     seen_status, seen_dump = ceph_health.status_and_osd_map(facts)
     status, dump = seen_status.or_none, seen_dump.or_none
     if status is None or dump is None:
@@ -114,7 +114,7 @@ def _recovery_obstacles(facts: ClusterFacts, first: str) -> Iterator[str]:
     yield from (f"the Ceph {flag} flag is set" for flag in _BLOCKING_FLAGS if flag in dump.flags)
 
 
-def state_before(facts: ClusterFacts, nodes: Collection[str]) -> CephBefore | None:
+def state_before(facts: Cluster, nodes: Collection[str]) -> CephBefore | None:
     """Return Ceph's state before *nodes* go down; None if they run no Ceph service or Ceph does not respond."""
     if (
         not any(ceph_health.runs_ceph_daemons(facts, node) for node in nodes)
@@ -202,7 +202,7 @@ def unset_noout_step(through: Sequence[str], *, when_healthy: bool = False, atom
     )
 
 
-def leftover_noout_nodes(facts: ClusterFacts) -> tuple[str, ...]:
+def leftover_noout_nodes(facts: Cluster) -> tuple[str, ...]:
     """Return the nodes through which to unset a ``noout`` that an earlier run, such as a shutdown, has left set."""
     return ceph_health.monitor_nodes(facts)[:2] if any(ceph_health.noout_findings(facts)) else ()
 
@@ -216,7 +216,7 @@ def node_stop_gates(node: str, *, accepted: Collection[str] = ()) -> tuple[Check
     return (partial(ceph_can_spare, node=node, accepted=frozenset(accepted)),)
 
 
-def ceph_can_spare(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
+def ceph_can_spare(facts: Cluster, *, node: str, accepted: frozenset[str]) -> Verdict:
     """Check that Ceph reports that it can spare *node*. A missing answer can be accepted, but a refusal cannot."""
     check = ceph_health.is_stop_not_refused if _accepted(facts, node, accepted) else ceph_health.is_ok_to_stop
     return check(facts, node=node)
@@ -253,7 +253,7 @@ def recovery_steps(
     )
 
 
-def ceph_has_recovered(facts: ClusterFacts, *, following: tuple[str, str] | None) -> Verdict:
+def ceph_has_recovered(facts: Cluster, *, following: tuple[str, str] | None) -> Verdict:
     """Check that Ceph has recovered all data, or that the next node has already gone down."""
     if following is not None:
         seen = next((node.machine.or_none for node in facts.responding_nodes if node.name == following[0]), None)
@@ -262,7 +262,7 @@ def ceph_has_recovered(facts: ClusterFacts, *, following: tuple[str, str] | None
     return ceph_health.all_pgs_clean(facts)
 
 
-def _noout_set_if_needed(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
+def _noout_set_if_needed(facts: Cluster, *, node: str, accepted: frozenset[str]) -> Verdict:
     """Check that ``noout`` is set if *node* is known to need it.
 
     :func:`node_stop_gates` decides whether it may go down.
@@ -271,6 +271,6 @@ def _noout_set_if_needed(facts: ClusterFacts, *, node: str, accepted: frozenset[
     return ceph_health.is_noout_set(facts) if needed else MET
 
 
-def _accepted(facts: ClusterFacts, node: str, accepted: frozenset[str]) -> bool:
+def _accepted(facts: Cluster, node: str, accepted: frozenset[str]) -> bool:
     """Return whether Ceph gives no answer about *node* and the operator has accepted that."""
     return f"{CEPH_STATUS_UNKNOWN}:{node}" in accepted and not ceph_health.has_ok_to_stop_answer(facts, node=node).met

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from parsers.manager_status import ServiceStatus
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.features.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.features.guests.steps import gates
@@ -17,10 +16,9 @@ from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.report import Maintenance
 from pvefleet.features.ha.report_rows import active_resources_on, node_rows
 from pvefleet.features.migration.destination import Migration, MigrationMode, destination
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.membership import membership
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.nodes.releases import COMMANDS_WAKE_CRM_SINCE, pve_release
 from pvefleet.model.verdict import MET, Check, Verdict, blocked, failed_permanently, first_unmet, unmet
 
@@ -30,7 +28,7 @@ _RETRY_SECONDS = 60
 """HA repeats a failed migration within a few rounds, so an older failure is not from its present attempts."""
 
 
-def crm_stays_idle(facts: ClusterFacts) -> bool:
+def crm_stays_idle(facts: Cluster) -> bool:
     """Return whether HA is not in use, and a maintenance request cannot or must not wake the CRM.
 
     An old CRM leaves the request queued. A CRM that wakes arms its watchdog, which blocks the outage of a node
@@ -38,7 +36,7 @@ def crm_stays_idle(facts: ClusterFacts) -> bool:
     """
     releases = [pve_release(node) for node in facts.responding_nodes]
     all_old = bool(releases) and all(release and release < COMMANDS_WAKE_CRM_SINCE for release in releases)
-    return _is_ha_unused(build_ha_model(facts)) and (all_old or is_two_node_without_qdevice(facts))
+    return _is_ha_unused(facts.ha) and (all_old or is_two_node_without_qdevice(facts))
 
 
 def _is_ha_unused(view: HaModel) -> bool:
@@ -46,9 +44,9 @@ def _is_ha_unused(view: HaModel) -> bool:
     return known and not (view.has_resources or view.has_active_master)
 
 
-def is_not_leaving_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_not_leaving_maintenance(facts: Cluster, *, node: str) -> Verdict:
     """Check that maintenance mode is not about to end. Until it has ended, the CRM ignores a request to enable it."""
-    view = build_ha_model(facts)
+    view = facts.ha
     queue = view.files.commands.or_none if view.files else None
     if queue and f"disable-node-maintenance {node}" in queue.lines:
         return unmet(f"the CRM has not yet processed a request to disable maintenance mode on {node}")
@@ -58,9 +56,9 @@ def is_not_leaving_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET
 
 
-def in_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
+def in_maintenance(facts: Cluster, *, node: str) -> Verdict:
     """Check that maintenance mode is requested, and that both the CRM and the node's LRM have entered it."""
-    view = build_ha_model(facts)
+    view = facts.ha
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node not in view.manager.maintenance_requested:
@@ -74,12 +72,12 @@ def in_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET if state == "maintenance" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
-def ha_guests_have_left(facts: ClusterFacts, *, node: str) -> Verdict:
+def ha_guests_have_left(facts: Cluster, *, node: str) -> Verdict:
     """Check that all active HA guests have left *node* and are running, and that its watchdog is released.
 
     The watchdog state in ``ha-manager status`` is only inferred, so the node's own state is used.
     """
-    view = build_ha_model(facts)
+    view = facts.ha
     released = any(lrm.name == node and lrm.watchdog is not None and not lrm.watchdog.armed for lrm in view.lrms)
     if released and _is_ha_unused(view):
         return MET
@@ -107,7 +105,7 @@ def ha_guests_have_left(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet(f"{starting.sid} is being started on {starting.node}") if starting else MET
 
 
-def _without_target(facts: ClusterFacts, view: HaModel, node: str, active: Sequence[ServiceStatus]) -> str:
+def _without_target(facts: Cluster, view: HaModel, node: str, active: Sequence[ServiceStatus]) -> str:
     """Return an HA resource that its rules keep on *node*, although the node is in maintenance and no node is down."""
     resting = [service.sid for service in active if service.state == "started"]
     if not (resting and in_maintenance(facts, node=node).met):
@@ -118,7 +116,7 @@ def _without_target(facts: ClusterFacts, view: HaModel, node: str, active: Seque
     return next((sid for sid in resting if sid in outcomes and outcomes[sid].kind is OutcomeKind.STUCK), "")
 
 
-def _migration_tasks(facts: ClusterFacts, service: ServiceStatus) -> tuple[list[GuestTask], float]:
+def _migration_tasks(facts: Cluster, service: ServiceStatus) -> tuple[list[GuestTask], float]:
     """Return the resource's migration tasks on its node, oldest first, and that node's clock. Empty if not read."""
     recent = facts.node(service.node)[GUEST_TASKS].or_none
     if recent is None:
@@ -127,7 +125,7 @@ def _migration_tasks(facts: ClusterFacts, service: ServiceStatus) -> tuple[list[
     return [task for task in recent.tasks if task.vmid == vmid and task.type in _MIGRATION_TASKS], recent.clock
 
 
-def repeated_migration_failure(facts: ClusterFacts, service: ServiceStatus) -> tuple[str, ...]:
+def repeated_migration_failure(facts: Cluster, service: ServiceStatus) -> tuple[str, ...]:
     """Return the errors of a migration that has just failed for the second time in a row. HA retries without a limit.
 
     An attempt that is running may succeed, for example after the operator has fixed the cause, so it is waited for.
@@ -138,7 +136,7 @@ def repeated_migration_failure(facts: ClusterFacts, service: ServiceStatus) -> t
     return tasks[-1].errors
 
 
-def _progress(facts: ClusterFacts, view: HaModel, service: ServiceStatus) -> str:
+def _progress(facts: Cluster, view: HaModel, service: ServiceStatus) -> str:
     """Describe an HA resource that has not left the node yet, with its progress."""
     finished = [task for task in _migration_tasks(facts, service)[0] if task.ended_at is not None]
     if finished and finished[-1].errors:
@@ -152,12 +150,12 @@ def _progress(facts: ClusterFacts, view: HaModel, service: ServiceStatus) -> str
     return f"{service.sid} (moving to {service.target})" if service.target else f"{service.sid} ({service.state})"
 
 
-def in_service(facts: ClusterFacts, *, node: str) -> Verdict:
+def in_service(facts: Cluster, *, node: str) -> Verdict:
     """Check that maintenance mode is not requested and that HA may start guests on *node* again.
 
     For a node that is offline, only the first condition can be checked.
     """
-    view = build_ha_model(facts)
+    view = facts.ha
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node in view.manager.maintenance_requested:
@@ -167,12 +165,12 @@ def in_service(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET if offline or state == "online" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
-def accepts_guests(facts: ClusterFacts, *, node: str, is_returning: bool = False) -> Verdict:
+def accepts_guests(facts: Cluster, *, node: str, is_returning: bool = False) -> Verdict:
     """Check that the CRM reports *node* as online and that it is not being drained. This applies to all guests.
 
     *is_returning* means that another lane of the run disables the node's maintenance mode.
     """
-    view = build_ha_model(facts)
+    view = facts.ha
     state = view.crm_state_of(node)
     if view.manager is not None and node in view.manager.maintenance_requested:
         why = f"maintenance mode was requested for {node}"
@@ -180,13 +178,13 @@ def accepts_guests(facts: ClusterFacts, *, node: str, is_returning: bool = False
     return MET if state == "online" else unmet(f"the CRM reports the state of {node} as {state}")
 
 
-def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = False) -> Verdict:
+def still_fits(facts: Cluster, *, vmid: int, node: str, unverified: bool = False) -> Verdict:
     """Check that the guest can still migrate to *node*, to which other guests may have moved in the meantime."""
-    guest = guests_by_vmid(facts).get(vmid)
+    guest = facts.guests_by_vmid.get(vmid)
     if guest is None:
         return unmet(f"guest {vmid} was not found in the guest list")
     # A member that hosts.toml does not list may be the node under another name.
-    peers = membership(facts).peers
+    peers = facts.membership.peers
     if peers and all(peer.listed and peer.name != node for peer in peers):
         return blocked(f"cannot migrate guest {vmid} to {node}: the node has been removed from the cluster")
     fit = destination(facts, node, MigrationMode.MIGRATE).fit(guest)
@@ -198,9 +196,9 @@ def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = 
     return MET
 
 
-def is_in_planned_state(facts: ClusterFacts, *, migration: Migration) -> Verdict:
+def is_in_planned_state(facts: Cluster, *, migration: Migration) -> Verdict:
     """Check that a guest that is about to migrate has not been stopped or started since the plan."""
-    guest = guests_by_vmid(facts).get(migration.vmid)
+    guest = facts.guests_by_vmid.get(migration.vmid)
     if guest is None or guest.state is GuestState.UNKNOWN:
         return unmet(f"the state of guest {migration.vmid} could not be read")
     if (guest.state is GuestState.RUNNING) == migration.running:
@@ -212,7 +210,7 @@ def is_in_planned_state(facts: ClusterFacts, *, migration: Migration) -> Verdict
     return blocked(why, stopped_guests_blocker([guest.vmid] if migration.running else []))
 
 
-def passes_or_guest_left(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
+def passes_or_guest_left(facts: Cluster, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
     """Check that *checks* pass, or that HA has moved the guest off *node* by itself. It is then left as it is."""
     left = gates.no_longer_owns(facts, node=node, vmids=(vmid,))
     return left if left.met else first_unmet(checks, facts)

@@ -19,7 +19,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance import node_steps, stop_steps, unplanned_guests
@@ -35,6 +34,7 @@ from pvefleet.features.maintenance.drain_plan import (
 from pvefleet.features.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.features.maintenance.options import DrainOptions
 from pvefleet.features.migration.migrate_and_failback import migration_row
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Check
 
 
@@ -60,13 +60,13 @@ class Drain(Procedure[DrainPlan]):
         """The operator's drain options."""
         return DrainOptions(self.stop_rest, self.eject, suspend_rules=self.suspend_rules)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from drain_findings(facts, self.node, self.drain_options)
 
-    def plan_details(self, premise: DrainPlan | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: DrainPlan | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(guests=plan_rows(facts, (self.node,), self.drain_options))
 
-    def premise(self, facts: ClusterFacts) -> DrainPlan:
+    def premise(self, facts: Cluster) -> DrainPlan:
         return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
 
     def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
@@ -100,7 +100,7 @@ class Drain(Procedure[DrainPlan]):
             before = (node_steps.eject_step(media[migration.vmid], node),) if migration.vmid in media else ()
             yield replace(lane, steps=(*before, *lane.steps))
 
-    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: DrainPlan, facts: Cluster) -> tuple[str, ...]:
         """Return the downtime of the node's guests."""
         return drain_impact(
             (premise,), until="node.undrain", stalled=stalled_guests(facts, (premise,), powers_off=False)

@@ -14,7 +14,6 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.engine.transfer_watch import STALL_SECONDS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.placement.prerequisites import migration_doubts
 from pvefleet.features.guests.placement.transfer_fit import transfer_findings
 from pvefleet.features.guests.provider_findings import planned_storage_impact
@@ -33,13 +32,11 @@ from pvefleet.features.maintenance.options import DrainOptions
 from pvefleet.features.migration import destination
 from pvefleet.features.migration.destination import Migration
 from pvefleet.features.migration.guest_remedies import remedies
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.ha.node_selection import placement_constraints
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.membership import membership
-from pvefleet.model.names import node_names
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Verdict, blocked, unmet
 
 READS, PLAN_READS = destination.READS, destination.PLAN_READS
@@ -86,11 +83,11 @@ class DrainPlan:
     ha_estimates: tuple[tuple[int, CopyEstimate], ...] = field(default=(), compare=False)
 
 
-def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> DrainPlan:
+def plan_drain(facts: Cluster, node: str, verdicts: GuestVerdicts) -> DrainPlan:
     """Return the plan for draining *node*, based on the verdicts on its guests."""
     if not (member := has_quorum(facts, node=node)).met:
         raise Refused(member.why, hint=suggest(TaskCall("cluster.status")))
-    through = resource_steps.ha_manager_node(facts, build_ha_model(facts))
+    through = resource_steps.ha_manager_node(facts, facts.ha)
     if not through:
         raise Refused("cannot send commands to HA: pmxcfs (/etc/pve) is not writable on any node")
     stopped = {guest.vmid for guest, _ in verdicts.stops}
@@ -101,14 +98,12 @@ def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Drain
         stops=tuple(guest for guest, _ in verdicts.stops),
         media=verdicts.media,
         migrations=verdicts.migrations,
-        pve_names=node_names(facts).cluster_names,
+        pve_names=facts.names.cluster_names,
         within=STALL_SECONDS,
         by_ha=tuple(migration.vmid for migration in verdicts.by_ha),
         without_failback=tuple(_without_failback(facts, verdicts)),
         shutdown_timeouts={
-            str(guest.vmid): shutdown_timeout(guest.conf)
-            for guest in guest_inventory(facts).guests
-            if guest.vmid in stopped
+            str(guest.vmid): shutdown_timeout(guest.conf) for guest in facts.guests if guest.vmid in stopped
         },
         promises=(
             *(GuestPromise(move.vmid, move.type, move.running) for move in (*verdicts.migrations, *verdicts.by_ha)),
@@ -127,15 +122,15 @@ def fails_back(view: HaModel) -> frozenset[str]:
     return frozenset(sid for sid, resource in resources if by_group.get(sid, resource.failback is not False))
 
 
-def _without_failback(facts: ClusterFacts, verdicts: GuestVerdicts) -> dict[int, str]:
+def _without_failback(facts: Cluster, verdicts: GuestVerdicts) -> dict[int, str]:
     """Return the guests that stay where HA moves them, each with that node. A restored rule overrides failback."""
-    returning = {sid.partition(":")[2] for sid in fails_back(build_ha_model(facts))}
+    returning = {sid.partition(":")[2] for sid in fails_back(facts.ha)}
     returning |= set(map(str, verdicts.by_suspending))
     return {move.vmid: move.target for move in verdicts.by_ha if str(move.vmid) not in returning}
 
 
 def verdicts_in_turn(
-    facts: ClusterFacts, nodes: Iterable[str], options: DrainOptions
+    facts: Cluster, nodes: Iterable[str], options: DrainOptions
 ) -> Iterator[tuple[str, GuestVerdicts]]:
     """Judge nodes that are emptied one after another. Guests without failback count where earlier turns leave them."""
     relocated: dict[int, str] = {}
@@ -145,7 +140,7 @@ def verdicts_in_turn(
         relocated = relocated | _without_failback(facts, verdicts)
 
 
-def plan_rows(facts: ClusterFacts, nodes: Iterable[str], options: DrainOptions) -> tuple[GuestMove, ...]:
+def plan_rows(facts: Cluster, nodes: Iterable[str], options: DrainOptions) -> tuple[GuestMove, ...]:
     """Return the plan's row for each guest of *nodes*, turn by turn."""
     rows = []
     for node, verdicts in verdicts_in_turn(facts, nodes, options):
@@ -179,7 +174,7 @@ def drain_impact(
     return lines or ("no running guest is affected",)
 
 
-def stalled_guests(facts: ClusterFacts, drains: Sequence[DrainPlan], *, powers_off: bool) -> list[Guest]:
+def stalled_guests(facts: Cluster, drains: Sequence[DrainPlan], *, powers_off: bool) -> list[Guest]:
     """Return the running guests whose storage goes down during *drains*. With *powers_off*, the nodes go down too."""
     stalled = []
     for drain in drains:
@@ -188,9 +183,7 @@ def stalled_guests(facts: ClusterFacts, drains: Sequence[DrainPlan], *, powers_o
     return stalled
 
 
-def can_be_drained(
-    facts: ClusterFacts, *, planned: DrainPlan, options: DrainOptions, accepted: Collection[str]
-) -> Verdict:
+def can_be_drained(facts: Cluster, *, planned: DrainPlan, options: DrainOptions, accepted: Collection[str]) -> Verdict:
     """Check again that every running guest can leave the node, except those that the plan shuts down."""
     node = planned.node
     try:
@@ -202,7 +195,7 @@ def can_be_drained(
     staying += [(guest.vmid, why) for guest, why in verdicts.stops if guest.vmid not in allowed]
     if staying:
         why = "; ".join(f"cannot migrate guest {vmid} off {node}: {why}" for vmid, why in staying[:_MAX_NAMED])
-        others = len(membership(facts).peers) - 1
+        others = len(facts.membership.peers) - 1
         refusals = (sum(fit.is_lasting_refusal for fit in verdicts.fits.get(vmid, {}).values()) for vmid, _ in staying)
         return blocked(why) if others in refusals else unmet(why)
     if unplanned := [rule.label for rule in verdicts.suspended if rule not in planned.suspended]:
@@ -213,13 +206,13 @@ def can_be_drained(
     return MET
 
 
-def drain_findings(facts: ClusterFacts, node: str, options: DrainOptions) -> Iterator[Finding]:
+def drain_findings(facts: Cluster, node: str, options: DrainOptions) -> Iterator[Finding]:
     """Yield the findings that block the drain of *node*."""
     return findings_in_turn(facts, (node,), options, ("node.drain", node))
 
 
 def findings_in_turn(
-    facts: ClusterFacts,
+    facts: Cluster,
     nodes: Sequence[str],
     options: DrainOptions,
     command: Sequence[str],
@@ -252,13 +245,13 @@ def findings_in_turn(
 
 
 def _verdicts_by_node(
-    facts: ClusterFacts, nodes: Sequence[str], idle: Collection[str], options: DrainOptions
+    facts: Cluster, nodes: Sequence[str], idle: Collection[str], options: DrainOptions
 ) -> dict[str, GuestVerdicts]:
     return {node: verdicts for node, verdicts in verdicts_in_turn(facts, nodes, options) if node not in idle}
 
 
 def blocked_guests_findings(
-    facts: ClusterFacts, judge: Judge, options: DrainOptions, command: Sequence[str]
+    facts: Cluster, judge: Judge, options: DrainOptions, command: Sequence[str]
 ) -> Iterator[Finding]:
     """Yield a finding for each node whose guests cannot all leave. One fix covers all nodes, as one command does.
 
@@ -282,9 +275,7 @@ def blocked_guests_findings(
         yield GUESTS_CANNOT_MIGRATE.finding(node, message, evidence, fix=fix, retry=retry)
 
 
-def _advice(
-    facts: ClusterFacts, judge: Judge, options: DrainOptions, command: Sequence[str]
-) -> tuple[Fix, tuple[str, ...]]:
+def _advice(facts: Cluster, judge: Judge, options: DrainOptions, command: Sequence[str]) -> tuple[Fix, tuple[str, ...]]:
     """Return the advice and the next command. An option is offered only if it helps, and ``--stop-rest`` is last."""
     given = judge(options).values()
     staying = {guest.vmid for verdicts in given for guest in verdicts.blocked}

@@ -19,8 +19,6 @@ from pvefleet.core.findings.failover import MIGRATION_FACTS_UNREAD
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.storage.types import is_shared
 from pvefleet.engine.reports.runs import GuestMove
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.features.failover.decide import cluster_storages
 from pvefleet.features.failover.decision import NotMoved
 from pvefleet.features.guests.placement.fit import Doubt, Fit, doubt_findings
 from pvefleet.features.guests.steps.gates import eligible_target_nodes
@@ -35,10 +33,9 @@ from pvefleet.features.migration.destination import Destination, Migration, Migr
 from pvefleet.features.migration.migrate_and_failback import migration_row
 from pvefleet.features.migration.plan import largest_first, open_doubts, place_guest
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.membership import membership, quorate_nodes
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.replicas.volumes import first_volume, split_properties
 
 SHUT_DOWN, OFF = "shut down", "off, stays"
@@ -130,7 +127,7 @@ def _staying_row(vmid: int, name: str, node: str, how: str, why: str) -> GuestMo
 
 
 def guest_verdicts(
-    facts: ClusterFacts, node: str, options: DrainOptions, relocated: Mapping[int, str] | None = None
+    facts: Cluster, node: str, options: DrainOptions, relocated: Mapping[int, str] | None = None
 ) -> GuestVerdicts:
     """Return what happens to each guest of *node*.
 
@@ -143,10 +140,10 @@ def guest_verdicts(
 
 @cached_per_facts  # The findings, the plan and the premise all need the same verdicts.
 def _verdicts(
-    facts: ClusterFacts, node: str, options: DrainOptions, relocations: tuple[tuple[int, str], ...]
+    facts: Cluster, node: str, options: DrainOptions, relocations: tuple[tuple[int, str], ...]
 ) -> GuestVerdicts:
     relocated = dict(relocations)
-    ha = build_ha_model(facts)
+    ha = facts.ha
     found = _judge_with_rules(facts, node, options, ha, relocated)
     if found.blocked and ha.files and ha.files.options.scheduling == BASIC:
         static = with_static_scheduler(with_suspended(ha, found.suspended))
@@ -157,7 +154,7 @@ def _verdicts(
 
 
 def _judge_with_rules(
-    facts: ClusterFacts, node: str, options: DrainOptions, ha: HaModel, relocated: Mapping[int, str]
+    facts: Cluster, node: str, options: DrainOptions, ha: HaModel, relocated: Mapping[int, str]
 ) -> GuestVerdicts:
     """Return the verdicts, with the rules suspended that keep guests from leaving, if *options* allow that."""
     found = _judge(facts, node, options, ha, relocated)
@@ -172,7 +169,7 @@ def _judge_with_rules(
 
 
 def _judge(
-    facts: ClusterFacts,
+    facts: Cluster,
     node: str,
     options: DrainOptions,
     ha: HaModel,
@@ -180,7 +177,7 @@ def _judge(
     stopped: Mapping[int, str] | None = None,
 ) -> GuestVerdicts:
     """Return the verdicts. *stopped* holds the HA guests that are shut down before HA moves the others, and why."""
-    inventory, storages = guest_inventory(facts), cluster_storages(facts)
+    inventory, storages = facts.guest_inventory, facts.storages_for_change.or_none
     if not inventory.known or storages is None or not ha.resources.is_read or not ha.available_nodes.is_read:
         raise Refused(
             f"cannot plan the drain of {node}: the guest list, storage.cfg or the HA status could not be read"
@@ -240,10 +237,10 @@ def _judge(
     )
 
 
-def _unread_choices(facts: ClusterFacts, node: str, ha: HaModel, targets: Mapping[str, Destination]) -> _UnreadChoices:
-    members = membership(facts)
+def _unread_choices(facts: Cluster, node: str, ha: HaModel, targets: Mapping[str, Destination]) -> _UnreadChoices:
+    members = facts.membership
     names = {members.name_of(nodeid) for nodeid in members.main.members} if members.main else set()
-    unread = sorted(names - {member.name for member in quorate_nodes(facts)} - {node})
+    unread = sorted(names - {member.name for member in facts.quorate_nodes} - {node})
     by_size = ha.files is not None and ha.files.options.scheduling != BASIC
     unsized = [name for name, target in targets.items() if by_size and not (target.place and target.place.machinery)]
     return _UnreadChoices(
@@ -387,9 +384,7 @@ def with_static_scheduler(ha: HaModel) -> HaModel:
     return replace(ha, files=replace(ha.files, options=replace(ha.files.options, scheduling=STATIC)))
 
 
-def forecast_drain(
-    facts: ClusterFacts, node: str, ha: HaModel, stopped: Collection[str]
-) -> Mapping[str, PredictedOutcome]:
+def forecast_drain(facts: Cluster, node: str, ha: HaModel, stopped: Collection[str]) -> Mapping[str, PredictedOutcome]:
     """Predict what HA does with its guests once *node* is in maintenance and the guests in *stopped* are off."""
     resources = {
         name: replace(resource, state=STOPPED) if name in stopped else resource

@@ -10,14 +10,13 @@ from pvefleet.core.findings.drain import REBOOT_LOSES_QUORUM, RUNNING_ON_TARGET_
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.features.maintenance import ceph_steps
 from pvefleet.features.maintenance.drain_plan import findings_in_turn
 from pvefleet.features.maintenance.options import DrainOptions
 from pvefleet.model import cluster_health
 from pvefleet.model.advice.votes import missing_votes_fix
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import votes
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
 
@@ -36,7 +35,7 @@ _KILL_DISARMED_LRM = (
 
 
 def findings(
-    facts: ClusterFacts,
+    facts: Cluster,
     nodes: Sequence[str],
     options: DrainOptions,
     *,
@@ -66,7 +65,7 @@ def findings(
     yield from ceph_steps.findings(facts, nodes)
 
 
-def cluster_can_spare(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
+def cluster_can_spare(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the other nodes keep quorum without *node*. A QDevice counts only with the votes it casts now.
 
     In a two-node cluster, the check also passes if the loss of quorum was accepted and no other watchdog is armed.
@@ -84,7 +83,7 @@ def cluster_can_spare(facts: ClusterFacts, *, node: str, accepted: Sequence[str]
     )
 
 
-def has_rebooted(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
+def has_rebooted(facts: Cluster, *, node: str, since: str) -> Verdict:
     """Check that the node's boot ID is no longer *since*."""
     seen = facts.find_node(node)
     machine = seen.machine.or_none if seen else None
@@ -93,7 +92,7 @@ def has_rebooted(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
     return MET if machine.boot_id != since else unmet(f"{node} has not rebooted yet")
 
 
-def passes_or_rebooted(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, since: str) -> Verdict:
+def passes_or_rebooted(facts: Cluster, *, checks: tuple[Check, ...], node: str, since: str) -> Verdict:
     """Check a step that precedes the reboot. The step counts as done once the node has rebooted."""
     return MET if has_rebooted(facts, node=node, since=since).met else first_unmet(checks, facts)
 
@@ -114,11 +113,11 @@ def no_return_advice(node: str) -> Fix:
     )
 
 
-def is_offline(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_offline(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* no longer responds and that the other nodes have formed a membership without it."""
     if any(member.name == node for member in facts.responding_nodes):
         return unmet(f"{node} is still reachable")
-    members = membership(facts)
+    members = facts.membership
     peer = members.by_name(node)
     is_member = members.main is not None and peer is not None and peer.nodeid in members.main.members
     return unmet(f"{node} is still in the corosync membership") if is_member or members.main is None else MET

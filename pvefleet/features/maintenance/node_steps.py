@@ -23,7 +23,6 @@ from pvefleet.engine.steps import (
 )
 from pvefleet.engine.targets import Target
 from pvefleet.engine.transfer_watch import migrations_from
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
@@ -45,9 +44,7 @@ from pvefleet.features.migration.destination import Migration
 from pvefleet.features.migration.migrate_and_failback import Migrate
 from pvefleet.features.migration.steps import MoveOptions
 from pvefleet.model import cluster_health
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
 
 HA_READS = frozenset({HA})
@@ -83,10 +80,10 @@ def maintenance_step(premise: DrainPlan, *, ended_by: ActionStep | None = None) 
     )
 
 
-def no_stale_import_on_targets(facts: ClusterFacts, *, node: str) -> Verdict:
+def no_stale_import_on_targets(facts: Cluster, *, node: str) -> Verdict:
     """Check every node to which HA could migrate a guest of *node*. In a rolling run, the plan may be hours old."""
-    leaving = [vmid for vmid, (owner, _) in build_ha_model(facts).guests.value.items() if owner == node]
-    targets = (member.name for member in quorate_nodes(facts) if member.name != node)
+    leaving = [vmid for vmid, (owner, _) in facts.ha.guests.value.items() if owner == node]
+    targets = (member.name for member in facts.quorate_nodes if member.name != node)
     return no_stale_import(facts, places=((target, vmid) for target in targets for vmid in leaving))
 
 
@@ -216,7 +213,7 @@ def _move_options(
     )
 
 
-def _arrived_or_rolled_back(facts: ClusterFacts, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:
+def _arrived_or_rolled_back(facts: Cluster, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:
     """Check a migration. A failed one that left the guest unlocked and as it was needs no manual intervention."""
     verdict = first_unmet(checks, facts)
     if not verdict.final:
@@ -266,8 +263,8 @@ def eject_step(media: Sequence[Medium], node: str) -> ActionStep:
     )
 
 
-def _ejected(facts: ClusterFacts, *, media: Sequence[Medium]) -> Verdict:
-    confs = {guest.vmid: guest.conf for guest in guest_inventory(facts).guests}
+def _ejected(facts: Cluster, *, media: Sequence[Medium]) -> Verdict:
+    confs = {guest.vmid: guest.conf for guest in facts.guests}
     for medium in media:
         conf = confs.get(medium.vmid)
         if conf is None:

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator, Sequence
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import STORAGE_REPLICAS_NOT_CHECKED
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.provider_findings import (
     planned_quorum_findings,
     planned_storage_findings,
@@ -14,11 +13,11 @@ from pvefleet.features.guests.provider_findings import (
 )
 from pvefleet.features.guests.providers import Outage, current_providers, disk_storages, outage_of
 from pvefleet.features.maintenance.guest_verdicts import GuestVerdicts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
 
 
-def outage_findings(facts: ClusterFacts, node: str, verdicts: GuestVerdicts, *, powers_off: bool) -> Iterator[Finding]:
+def outage_findings(facts: Cluster, node: str, verdicts: GuestVerdicts, *, powers_off: bool) -> Iterator[Finding]:
     """Yield the findings about providers that go down while *node* is drained and, with *powers_off*, switched off."""
     stopped = {guest.vmid for guest, _ in verdicts.stops}
     outage, dependents = drain_outage(facts, node, stopped, powers_off=powers_off)
@@ -32,13 +31,13 @@ def outage_findings(facts: ClusterFacts, node: str, verdicts: GuestVerdicts, *, 
 
 
 def drain_outage(
-    facts: ClusterFacts, node: str, stopped: Collection[int], *, powers_off: bool
+    facts: Cluster, node: str, stopped: Collection[int], *, powers_off: bool
 ) -> tuple[Outage, list[Guest]]:
     """Return what goes down in a drain that shuts down the guests *stopped*, and the running guests that need it."""
     providers = current_providers(facts)
     if not (providers.storages or providers.qdevice):
         return Outage({}, None), []
-    guests = [guest for guest in guest_inventory(facts).guests if guest.node == node]
+    guests = [guest for guest in facts.guests if guest.node == node]
     # The migration of a container restarts it.
     down = {guest.vmid for guest in guests if guest.vmid in stopped or guest.type == "lxc"}
     live = {guest.vmid for guest in guests} - down
@@ -48,12 +47,12 @@ def drain_outage(
     return outage, running_dependents(facts, outage, () if needs_guest else stopped)
 
 
-def replica_findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
+def replica_findings(facts: Cluster, nodes: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding for each replicated storage in use, if several *nodes* are rebooted one after another."""
     replicated = current_providers(facts).replicated
     if len(nodes) < 2 or not replicated:
         return
-    used = {storage for guest in guest_inventory(facts).guests for storage in disk_storages(guest)}
+    used = {storage for guest in facts.guests for storage in disk_storages(guest)}
     for storage in sorted(replicated & used):
         message = f"pvefleet cannot check that storage {storage} has resynchronized before it reboots the next node"
         yield STORAGE_REPLICAS_NOT_CHECKED.finding(storage, message, node=nodes[0])

@@ -26,7 +26,6 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep, Step, StepWithGoal
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS, migrations_from
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
@@ -62,6 +61,7 @@ from pvefleet.features.maintenance.drain_plan import (
 from pvefleet.features.maintenance.guest_verdicts import GuestVerdicts
 from pvefleet.features.maintenance.options import DrainOptions
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes import next_boot
 from pvefleet.model.quorum import qdevice, votes
 from pvefleet.model.quorum.timers import cluster_timers
@@ -152,7 +152,7 @@ class Reboot(Procedure[Premise]):
         """A node that does not return must not prevent aborting the run."""
         return SpecialHosts(optional_for_undo=self.nodes)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the blockers for all nodes, before the first node goes down."""
         command = (self.name, *self.nodes, *("--update",) * self.update, *("--if-needed",) * self.if_needed)
         order = self._order(facts)
@@ -172,14 +172,14 @@ class Reboot(Procedure[Premise]):
         if self.update:
             yield from update_packages.findings(facts, self.nodes)
 
-    def late_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def late_findings(self, facts: Cluster) -> Iterator[Finding]:
         return boot_gate.findings(facts, self.nodes)
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
         packages = tuple(update_need.pending_packages(facts, node) for node in self.nodes if self.update)
         return Details(guests=plan_rows(facts, self._order(facts), self.drain_options), packages=packages)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         if self.if_needed and (
             unread := [node for node in self.nodes if update_need.needs_reboot(facts, node) is None]
         ):
@@ -198,7 +198,7 @@ class Reboot(Procedure[Premise]):
         ceph = ceph_steps.state_before(facts, self._order(facts))
         return Premise(turns, qdevice.is_qdevice_voting(facts).met, hold, ceph, checks_boot=True)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Return the downtime of the guests of all nodes that are not expected to be skipped."""
         node = self.nodes[0] if len(self.nodes) == 1 else "the guest's node"
         until = f"{node} has {'been updated and ' if self.update else ''}rebooted"
@@ -248,18 +248,18 @@ class Reboot(Procedure[Premise]):
         promises = _promises_after(turn, premise)
         yield from guest_state.verification_step(promises, id=f"verify/{turn.emptied.node}", open_run=holds_noout)
 
-    def _order(self, facts: ClusterFacts) -> tuple[str, ...]:
+    def _order(self, facts: Cluster) -> tuple[str, ...]:
         """Return the nodes in the order of their turns: the CRM master late, and the local node last."""
         order = votes.corosync_restart_order(facts, self.nodes)
         if self.if_needed and not self.update:
             order = tuple(node for node in order if not update_need.is_idle(facts, node, update=False))
         return tuple(sorted(order, key=lambda node: self._runs_on(facts, node)))
 
-    def _idle_nodes(self, facts: ClusterFacts) -> list[str]:
+    def _idle_nodes(self, facts: Cluster) -> list[str]:
         """Return the nodes that ``--if-needed`` skips according to their current package lists."""
         return [node for node in self.nodes if self.if_needed and update_need.is_idle(facts, node, update=self.update)]
 
-    def _runs_on(self, facts: ClusterFacts, node: str) -> bool:
+    def _runs_on(self, facts: Cluster, node: str) -> bool:
         machine = next((member.machine.or_none for member in facts.responding_nodes if member.name == node), None)
         return next_boot.runs_on_or_through(facts, node) or (machine is not None and machine.hostname == self.here)
 
@@ -421,14 +421,14 @@ def _before_reboot(step: StepWithGoal, turn: Turn) -> StepWithGoal:
     return step.wrap_done(partial(node_outage.passes_or_rebooted, node=turn.emptied.node, since=turn.boot))
 
 
-def _with_lists(facts: ClusterFacts, turn: Turn) -> Turn:
+def _with_lists(facts: Cluster, turn: Turn) -> Turn:
     lists = update_packages.apt_update_count(facts, turn.emptied.node)
     if lists is None:
         raise Refused(f"the package status of {turn.emptied.node} could not be read")
     return replace(turn, lists=lists)
 
 
-def turn_of(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Turn:
+def turn_of(facts: Cluster, node: str, verdicts: GuestVerdicts) -> Turn:
     """Return the turn of *node*: its drain plan, and the boot ID by which its reboot is recognized."""
     found = plan_drain(facts, node, verdicts)
     machine = next((member.machine.or_none for member in facts.responding_nodes if member.name == node), None)

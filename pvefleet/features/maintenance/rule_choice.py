@@ -6,11 +6,10 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 
 from pvefleet.core.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.placement.node_fit import can_recover
 from pvefleet.features.ha.estimate import move_findings
 from pvefleet.features.ha.suspended_rules import SuspendedRule, split_comment, with_suspended
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import Constraint
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import resolve_rules
@@ -21,7 +20,7 @@ Rules = tuple[SuspendedRule, ...]
 
 
 def choose_rules(
-    facts: ClusterFacts, view: HaModel, stuck: frozenset[int], stuck_with: Callable[[HaModel], frozenset[int]]
+    facts: Cluster, view: HaModel, stuck: frozenset[int], stuck_with: Callable[[HaModel], frozenset[int]]
 ) -> Rules:
     """Return rules whose suspension lets guests of *stuck* leave the node. None of them is dispensable.
 
@@ -55,9 +54,7 @@ def choose_rules(
     return chosen
 
 
-def _candidates(
-    facts: ClusterFacts, view: HaModel, stuck: frozenset[int]
-) -> Iterator[tuple[SuspendedRule, frozenset[int]]]:
+def _candidates(facts: Cluster, view: HaModel, stuck: frozenset[int]) -> Iterator[tuple[SuspendedRule, frozenset[int]]]:
     """Yield the rules that may be suspended and bind one of *stuck*, each with its guests. Preferences come first."""
     all_rules, _, companions = resolve_rules(view)
     for rule in sorted(all_rules, key=lambda rule: (rule.strict, rule.name)):
@@ -78,7 +75,7 @@ def _can_be_suspended(view: HaModel, rule: Constraint) -> bool:
     return blocks and bool(view.all_support_rules) and not view.groups.or_none
 
 
-def _protects_guests(facts: ClusterFacts, view: HaModel, rule: Constraint, vmids: frozenset[int]) -> bool:
+def _protects_guests(facts: Cluster, view: HaModel, rule: Constraint, vmids: frozenset[int]) -> bool:
     """Return whether a strict rule keeps one of its guests off a node on which that guest could not start.
 
     While such a rule is suspended, the failure of a node would let HA recover the guest where its disks are missing.
@@ -86,5 +83,5 @@ def _protects_guests(facts: ClusterFacts, view: HaModel, rule: Constraint, vmids
     if rule.kind is RuleKind.RESOURCE_AFFINITY or not rule.strict:
         return False
     excluded = view.nodes - rule.target_nodes(view.nodes)
-    guests = (guest for guest in guest_inventory(facts).guests if guest.vmid in vmids)
+    guests = (guest for guest in facts.guests if guest.vmid in vmids)
     return any(not can_recover(facts, guest, node).may_try for guest in guests for node in excluded - {guest.node})

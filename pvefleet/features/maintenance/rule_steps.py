@@ -20,7 +20,6 @@ from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, OnResume, Remedy, Revert, VerificationStep
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.estimate import estimate_placement, move_findings
@@ -29,9 +28,10 @@ from pvefleet.features.ha.suspended_rules import SuspendedRule, is_suspended, sp
 from pvefleet.features.maintenance.checks import repeated_migration_failure
 from pvefleet.features.migration.destination import READS
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import Constraint
 from pvefleet.model.ha.rules import all_constraints
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
 _PLACEMENT_READS = READS | {GUEST_TASKS}
@@ -123,7 +123,7 @@ def restore_steps(
     return restore, wait
 
 
-def _with_rule(_facts: ClusterFacts, ha: HaModel, *, rule: SuspendedRule, suspended: bool) -> HaModel:
+def _with_rule(_facts: Cluster, ha: HaModel, *, rule: SuspendedRule, suspended: bool) -> HaModel:
     return with_suspended(ha, (rule,), suspended=suspended)
 
 
@@ -141,8 +141,8 @@ def _retry_with_resources(rule: SuspendedRule, gate: tuple[Check, ...], command:
     )
 
 
-def _has_planned_resources(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
-    is_same = build_ha_model(facts).resources_option(rule.name) == rule.resources_option
+def _has_planned_resources(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
+    is_same = facts.ha.resources_option(rule.name) == rule.resources_option
     return MET if is_same else unmet(f"the resources of {rule.label} were changed outside this run")
 
 
@@ -161,9 +161,9 @@ def _configured(view: HaModel, rule: SuspendedRule) -> Constraint | None:
     return next((entry for entry in all_constraints(view) if (entry.name, entry.type) == (rule.name, rule.type)), None)
 
 
-def _is_unchanged(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
+def _is_unchanged(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
     """Check that the rule is in force, and that restoring it would not delete a new comment."""
-    view = build_ha_model(facts)
+    view = facts.ha
     current = _configured(view, rule)
     if current is None:
         return unmet(f"{rule.label} was not found")
@@ -173,8 +173,8 @@ def _is_unchanged(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
     return unmet(f"{rule.label} was changed outside this run") if changed else MET
 
 
-def _has_been_suspended(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
-    view = build_ha_model(facts)
+def _has_been_suspended(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
+    view = facts.ha
     current = _configured(view, rule)
     if current is None:
         return unmet(f"{rule.label} was not found")
@@ -182,9 +182,9 @@ def _has_been_suspended(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
     return MET if marked and is_suspended(view, rule) else unmet(f"{rule.label} has not been suspended")
 
 
-def _has_been_restored(facts: ClusterFacts, *, rule: SuspendedRule, pve_name: str) -> Verdict:
+def _has_been_restored(facts: Cluster, *, rule: SuspendedRule, pve_name: str) -> Verdict:
     """Check that the rule is in force without a marker, unless it was removed, or suspended for another node since."""
-    view = build_ha_model(facts)
+    view = facts.ha
     if (view.groups.or_none if rule.is_group else view.rules.or_none) is None:
         return unmet("the HA configuration could not be read")
     current = _configured(view, rule)
@@ -195,9 +195,9 @@ def _has_been_restored(facts: ClusterFacts, *, rule: SuspendedRule, pve_name: st
     return unmet(f"{rule.label} is still suspended") if still_suspended else MET
 
 
-def _guests_are_placed(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
+def _guests_are_placed(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
     """Check that HA is not moving any of the rule's guests, and is not about to."""
-    view = build_ha_model(facts)
+    view = facts.ha
     current = _configured(view, rule)
     if (view.groups.or_none if rule.is_group else view.rules.or_none) is None or view.manager is None:
         return unmet("the HA configuration or the CRM status could not be read")
@@ -212,11 +212,11 @@ def _guests_are_placed(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
     return MET
 
 
-def _is_safe_to_restore(facts: ClusterFacts, *, rule: SuspendedRule) -> Verdict:
+def _is_safe_to_restore(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
     """Check that HA has finished moving the rule's guests, and that the rule sends none to a node that is unfit."""
     if not (placed := _guests_are_placed(facts, rule=rule)).met:
         return placed
-    view = build_ha_model(facts)
+    view = facts.ha
     for finding in move_findings(facts, view, with_suspended(view, (rule,), suspended=False)):
         if finding.code == RULE_MOVES_GUEST_TO_UNFIT_NODE:
             return failed_permanently(f"{rule.label} stays suspended, because {finding.message}")

@@ -18,7 +18,6 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.transfer_watch import migrations_from
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
@@ -38,6 +37,7 @@ from pvefleet.features.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.features.maintenance.options import DrainOptions
 from pvefleet.model import cluster_health
 from pvefleet.model.ceph import health as ceph_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet
 
 _POWER_OFF_TIMEOUT = 600.0
@@ -84,15 +84,15 @@ class Shutdown(Procedure[DrainPlan]):
             yield pvefleet_step(text, TaskCall("node.undrain", self.node))
         yield from stop_steps.stopped_guests_advice(outcome.premise, outcome)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from node_outage.findings(
             facts, (self.node,), self.drain_options, here=self.here, command=(self.name, self.node)
         )
 
-    def plan_details(self, premise: DrainPlan | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: DrainPlan | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(guests=plan_rows(facts, (self.node,), self.drain_options))
 
-    def premise(self, facts: ClusterFacts) -> DrainPlan:
+    def premise(self, facts: Cluster) -> DrainPlan:
         return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
 
     def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
@@ -111,7 +111,7 @@ class Shutdown(Procedure[DrainPlan]):
         verify = guest_state.verification_step(running, id=f"verify/{self.node}")
         yield Lane((*emptying, noout, self._off(premise), *verify))
 
-    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: DrainPlan, facts: Cluster) -> tuple[str, ...]:
         """Return the downtime of the node's guests."""
         return drain_impact(
             (premise,), until="node.undrain", stalled=stalled_guests(facts, (premise,), powers_off=True)
@@ -142,6 +142,6 @@ class Shutdown(Procedure[DrainPlan]):
         )
 
 
-def _holds_or_off(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str) -> Verdict:
+def _holds_or_off(facts: Cluster, *, checks: tuple[Check, ...], node: str) -> Verdict:
     """Check that a guest was shut down. A resumed run cannot read that from a node that is already off."""
     return MET if node_outage.is_offline(facts, node=node).met else first_unmet(checks, facts)

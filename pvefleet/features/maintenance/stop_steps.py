@@ -16,7 +16,6 @@ from pvefleet.core.formatting import duration
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.features.guests.steps import gates, guest_lanes, start_stop
@@ -28,8 +27,8 @@ from pvefleet.features.ha.resource_steps import IGNORED, STARTED, STOPPED, Resou
 from pvefleet.features.maintenance.checks import passes_or_guest_left
 from pvefleet.features.maintenance.drain_plan import DrainPlan
 from pvefleet.features.maintenance.guest_verdicts import StoppedGuest
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
-from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
 
 _HA_GATE_TIMEOUT = 120.0
@@ -132,7 +131,7 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> ActionStep:
     )
 
 
-def _runs_only_on_its_owner(facts: ClusterFacts, *, guest: StoppedGuest) -> Verdict:
+def _runs_only_on_its_owner(facts: Cluster, *, guest: StoppedGuest) -> Verdict:
     """Check that no other node runs an HA guest. HA starts it on its owner, which may have changed since the drain."""
     owners = unanimous_owners(facts).or_none
     if owners is None:
@@ -164,7 +163,7 @@ def undrain_advice(text: str, node: str, outcome: Outcome[Any]) -> Fix:
     return pvefleet_step(text, command, condition=condition), suggest(command)
 
 
-def is_ignored_by_ha(facts: ClusterFacts, *, sid: str) -> Verdict:
+def is_ignored_by_ha(facts: Cluster, *, sid: str) -> Verdict:
     """Check that ``qm`` and ``pct`` act on the guest themselves, and that the CRM has dropped the resource."""
     state = _requested_state(facts, sid)
     if state != IGNORED:
@@ -172,12 +171,12 @@ def is_ignored_by_ha(facts: ClusterFacts, *, sid: str) -> Verdict:
     return resource_steps.has_reached_state(facts, sid=sid, state=IGNORED)
 
 
-def _is_not_ignored(facts: ClusterFacts, *, sid: str) -> Verdict:
+def _is_not_ignored(facts: Cluster, *, sid: str) -> Verdict:
     state = _requested_state(facts, sid)
     return unmet(f"the requested HA state of {sid} is {state or 'unknown'}") if state in (None, IGNORED) else MET
 
 
-def _holds_or_stopped(facts: ClusterFacts, *, checks: tuple[Check, ...], sid: str, node: str, vmid: int) -> Verdict:
+def _holds_or_stopped(facts: Cluster, *, checks: tuple[Check, ...], sid: str, node: str, vmid: int) -> Verdict:
     """Check an early step of the shutdown. It is obsolete once the resource is ``stopped`` or has left the node."""
     state = _requested_state(facts, sid)
     if state == IGNORED:
@@ -185,9 +184,9 @@ def _holds_or_stopped(facts: ClusterFacts, *, checks: tuple[Check, ...], sid: st
     return MET if state == STOPPED else passes_or_guest_left(facts, checks=checks, node=node, vmid=vmid)
 
 
-def _requested_state(facts: ClusterFacts, sid: str) -> str | None:
+def _requested_state(facts: Cluster, sid: str) -> str | None:
     """Return the requested state of an HA resource; None if it was not read or is no longer configured."""
-    resource = build_ha_model(facts).resources.value.get(sid)
+    resource = facts.ha.resources.value.get(sid)
     return settings_of(resource).state if resource else None
 
 

@@ -21,7 +21,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import Step, VerificationStep, blocked_step
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.backup.other_site import site_held_for
@@ -44,12 +43,11 @@ from pvefleet.features.migration import migrate_and_failback
 from pvefleet.features.migration.destination import Migration, MigrationMode
 from pvefleet.features.migration.migrate_and_failback import Migrate, migration_row
 from pvefleet.features.migration.plan import MigrationPlan, migration_plan
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.ha.rules import all_constraints
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.names import node_names
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Verdict, failed_permanently
 
 
@@ -122,7 +120,7 @@ class Undrain(Procedure[UndrainPlan]):
     def summary(self) -> str:
         return f"return {self.node} to service and bring back its guests"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the blockers: HA takes no orders, a required source was not read, or an import is stale."""
         orders = crm_accepts_commands(facts)
         if not orders.met:
@@ -135,10 +133,10 @@ class Undrain(Procedure[UndrainPlan]):
         vmids += (vmid for vmid, owner in unanimous_owners(facts).or_else({}).items() if owner == self.node)
         yield from pending_imports.stale_import_findings(facts, ((self.node, vmid) for vmid in vmids))
 
-    def plan_details(self, premise: UndrainPlan | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: UndrainPlan | None, facts: Cluster) -> Details:  # noqa: ARG002
         """Return which guests come back, and why the others do not."""
         outlook = self._outlook(facts)
-        names = {guest.vmid: guest.name or "" for guest in guest_inventory(facts).guests}
+        names = {guest.vmid: guest.name or "" for guest in facts.guests}
         rows = [migration_row(migration) for migration in outlook.plan.migrations]
         rows += [
             GuestMove(guest.vmid, names[guest.vmid], guest.node, self.node, None, 0, True, "", (), how="by HA")
@@ -150,11 +148,11 @@ class Undrain(Procedure[UndrainPlan]):
         ]
         return Details(guests=tuple(sorted(rows, key=lambda row: row.guest)))
 
-    def premise(self, facts: ClusterFacts) -> UndrainPlan:
+    def premise(self, facts: Cluster) -> UndrainPlan:
         """Return the guests to migrate, start and verify."""
         if not (member := gates.has_quorum(facts, node=self.node)).met:
             raise Refused(member.why, hint=suggest(TaskCall("cluster.status")))
-        inventory, view = guest_inventory(facts), build_ha_model(facts)
+        inventory, view = facts.guest_inventory, facts.ha
         if not inventory.known or not view.resources.is_read:
             raise Refused(
                 "the guest list or the HA configuration could not be read", hint=suggest(TaskCall("cluster.status"))
@@ -169,7 +167,7 @@ class Undrain(Procedure[UndrainPlan]):
         stopped = (guest for guest in self.stopped if not site_held_for(facts, guest.vmid))
         starts = tuple(guest for guest in stopped if guest.vmid in owned or (guest.ha and guest.vmid in ignored))
         ordered = ",".join(str(migration.vmid) for migration in going if migration.ha)
-        pve_names = node_names(facts).cluster_names
+        pve_names = facts.names.cluster_names
         return UndrainPlan(
             node=self.node,
             through=resource_steps.ha_manager_node(facts, view),
@@ -207,7 +205,7 @@ class Undrain(Procedure[UndrainPlan]):
             give_up=(partial(_can_still_return, node=self.node, promises=premise.promises),),
         )
 
-    def impact(self, premise: UndrainPlan, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: UndrainPlan, facts: Cluster) -> tuple[str, ...]:
         """Return the downtime of the guests that migrate back, and the guests that are started."""
         started = {guest.vmid for guest in premise.starts}
         migrated = [replace(promise, node=self.node) for promise in premise.promises if promise.vmid not in started]
@@ -240,9 +238,9 @@ class Undrain(Procedure[UndrainPlan]):
         if premise.noout:
             yield Lane((ceph_steps.unset_noout_step(premise.noout, when_healthy=True),))
 
-    def _outlook(self, facts: ClusterFacts) -> _Outlook:
-        view = build_ha_model(facts)
-        elsewhere = {guest.vmid: guest for guest in guest_inventory(facts).guests if guest.node != self.node}
+    def _outlook(self, facts: Cluster) -> _Outlook:
+        view = facts.ha
+        elsewhere = {guest.vmid: guest for guest in facts.guests if guest.node != self.node}
         by_ha, staying = self._ha_returns(facts, view, elsewhere)
         decided = {guest.vmid for guest in by_ha} | staying.keys()
         failed = {int(service.sid.partition(":")[2]) for service in view.services.values() if service.state == "error"}
@@ -276,7 +274,7 @@ class Undrain(Procedure[UndrainPlan]):
         return _Outlook(plan, by_ha, blocked, staying)
 
     def _ha_returns(
-        self, facts: ClusterFacts, view: HaModel, elsewhere: Mapping[int, Guest]
+        self, facts: Cluster, view: HaModel, elsewhere: Mapping[int, Guest]
     ) -> tuple[tuple[Guest, ...], dict[int, str]]:
         """Return the guests that HA brings back once the maintenance ends, and why HA leaves the others."""
         outcomes = estimate_placement(
@@ -300,16 +298,16 @@ class Undrain(Procedure[UndrainPlan]):
         return tuple(returning), staying
 
 
-def _has_left_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
+def _has_left_maintenance(facts: Cluster, *, node: str) -> Verdict:
     """Check that maintenance mode is no longer requested. It fails permanently, because no later step disables it."""
-    manager = build_ha_model(facts).manager
+    manager = facts.ha.manager
     requested = manager is not None and node in manager.maintenance_requested
     return failed_permanently(f"{node} is still in maintenance mode") if requested else MET
 
 
-def _can_still_return(facts: ClusterFacts, *, node: str, promises: tuple[GuestPromise, ...]) -> Verdict:
+def _can_still_return(facts: Cluster, *, node: str, promises: tuple[GuestPromise, ...]) -> Verdict:
     """Check that HA has been asked for what *promises* need. After a refused step it has not, and waiting is futile."""
-    resources = build_ha_model(facts).resources.value
+    resources = facts.ha.resources.value
     not_requested = any(
         promise.running and promise.sid in resources and resources[promise.sid].state in ("stopped", "disabled")
         for promise in promises

@@ -7,7 +7,6 @@ from functools import partial
 
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
@@ -16,23 +15,22 @@ from pvefleet.features.guests.steps.guest_marks import lock_holding_tasks, marke
 from pvefleet.features.migration import destination
 from pvefleet.features.migration.destination import Migration, MigrationMode
 from pvefleet.features.migration.plan import largest_first, place_guest
-from pvefleet.model.guests.inventory import CONSOLE_TASKS, guests_by_vmid
-from pvefleet.model.guests.running import guest_processes
-from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.inventory import CONSOLE_TASKS
 from pvefleet.model.verdict import MET, Blocker, Verdict, blocked, unmet
 
 READS = frozenset({GUESTS, GUEST_MARKS, HA})
 _BULK_TASKS = ("stopall", "migrateall")
 
 
-def nothing_runs(facts: ClusterFacts, *, node: str, targets: Sequence[Collection[str]] = ()) -> Verdict:
+def nothing_runs(facts: Cluster, *, node: str, targets: Sequence[Collection[str]] = ()) -> Verdict:
     """Check that no guest has a process on *node*, and that no task is running there.
 
     Args:
         targets: groups of nodes to which the advice may migrate a guest, the best group first. Without a target, the
             advice is to shut the guest down.
     """
-    seen, processes = facts.responding_node(node), guest_processes(facts, node)
+    seen, processes = facts.responding_node(node), facts.node(node).guest_processes.or_none
     tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
     if processes is None or tasks is None:
         return unmet(f"the running guests and tasks on {node} could not be read")
@@ -46,9 +44,9 @@ def nothing_runs(facts: ClusterFacts, *, node: str, targets: Sequence[Collection
     return unmet(f"a backup is still running on {node}") if processes.with_process else MET
 
 
-def no_unplanned_guest_stays(facts: ClusterFacts, *, node: str, planned: Collection[int]) -> Verdict:
+def no_unplanned_guest_stays(facts: Cluster, *, node: str, planned: Collection[int]) -> Verdict:
     """Check that *node* runs no guest besides the *planned* ones, unless HA or a task is going to remove it."""
-    if guest_processes(facts, node) is None:
+    if facts.node(node).guest_processes.or_none is None:
         return unmet(f"the running guests on {node} could not be read")
     staying = [vmid for vmid in _staying_guests(facts, node) if vmid not in planned]
     return blocked(_describe(node, staying)) if staying else MET
@@ -58,9 +56,9 @@ def _describe(node: str, vmids: Sequence[int]) -> str:
     return f"{node} is running {gates.format_vmids(vmids)}, which no remaining step moves or shuts down"
 
 
-def _staying_guests(facts: ClusterFacts, node: str) -> tuple[int, ...]:
+def _staying_guests(facts: Cluster, node: str) -> tuple[int, ...]:
     """Return the running guests of *node* that are known to have no task, and that HA is not going to move."""
-    seen, processes, ha = facts.responding_node(node), guest_processes(facts, node), build_ha_model(facts)
+    seen, processes, ha = facts.responding_node(node), facts.node(node).guest_processes.or_none, facts.ha
     tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
     if processes is None or tasks is None or any(task.upid.type in _BULK_TASKS for task in tasks):
         return ()
@@ -73,15 +71,15 @@ def _staying_guests(facts: ClusterFacts, node: str) -> tuple[int, ...]:
     return tuple(vmid for vmid in sorted(processes.running - by_ha) if not _has_task(facts, vmid))
 
 
-def _has_task(facts: ClusterFacts, vmid: int) -> bool:
+def _has_task(facts: Cluster, vmid: int) -> bool:
     """Return whether a task works on the guest. The target of a migration has a process before it owns the guest."""
     guests = (marked_guest(facts, node=owner.name, vmid=vmid) for owner in facts.responding_nodes)
     return any(lock_holding_tasks(facts, guest) for guest in guests if guest)
 
 
-def _removal_fix(facts: ClusterFacts, *, node: str, vmids: Sequence[int], targets: Sequence[Collection[str]]) -> Fix:
+def _removal_fix(facts: Cluster, *, node: str, vmids: Sequence[int], targets: Sequence[Collection[str]]) -> Fix:
     """Return the commands that take the guests off *node*. One command covers as many guests as it can."""
-    known = guests_by_vmid(facts)
+    known = facts.guests_by_vmid
     if strays := [vmid for vmid in vmids if vmid not in known or known[vmid].node != node]:
         text = f"{node} does not own {gates.format_vmids(strays)}; find and stop the stray process"
         return (pvefleet_step(text, TaskCall("cluster.check")),)

@@ -19,12 +19,11 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.reports.packages import NodePackages
 from pvefleet.engine.reports.runs import SKIPPED, Details
 from pvefleet.engine.steps import DecisionStep, Step
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.next_boot import NEXT_BOOT, NextBoot
 from pvefleet.facts.host.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE
 from pvefleet.facts.section import Reads
 from pvefleet.features.maintenance import update_packages
-from pvefleet.model.membership import is_standalone_host
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
 READS = update_packages.READS | {NEXT_BOOT, LISTS_AGE}
@@ -32,13 +31,13 @@ _KERNEL_PACKAGE = re.compile(r"(?:proxmox|pve)-kernel-([0-9].*-pve)(?:-signed)?"
 _DECISION_TIMEOUT = 120.0
 
 
-def needs_reboot(facts: ClusterFacts, node: str) -> bool | None:
+def needs_reboot(facts: Cluster, node: str) -> bool | None:
     """Return whether a reboot would change the kernel of *node*, or None if that is unknown."""
     boot = facts.node(node)[NEXT_BOOT].or_none
     return None if boot is None else boot.kernel != boot.running
 
 
-def needs_upgrade(facts: ClusterFacts, node: str) -> bool | None:
+def needs_upgrade(facts: Cluster, node: str) -> bool | None:
     """Return whether apt would change a package according to the current package lists, or None if that is unknown."""
     state, upgrade = facts.node(node)[PACKAGES].or_none, facts.node(node)[UPGRADE].or_none
     if state is None or upgrade is None:
@@ -46,12 +45,12 @@ def needs_upgrade(facts: ClusterFacts, node: str) -> bool | None:
     return bool(state.half_done or upgrade.installs or upgrade.removals)
 
 
-def is_idle(facts: ClusterFacts, node: str, *, update: bool) -> bool:
+def is_idle(facts: Cluster, node: str, *, update: bool) -> bool:
     """Return whether *node* is known to have no pending kernel and, with *update*, nothing to upgrade."""
     return needs_reboot(facts, node) is False and (not update or needs_upgrade(facts, node) is False)
 
 
-def cheaper_remedies(facts: ClusterFacts, nodes: Sequence[str], *, update: bool) -> Iterator[Finding]:
+def cheaper_remedies(facts: Cluster, nodes: Sequence[str], *, update: bool) -> Iterator[Finding]:
     """Yield a finding for each node whose reboot would not change its kernel."""
     for node in nodes:
         if is_idle(facts, node, update=update):
@@ -70,15 +69,15 @@ def cheaper_remedies(facts: ClusterFacts, nodes: Sequence[str], *, update: bool)
             )
 
 
-def restarts_corosync(facts: ClusterFacts, node: str) -> bool:
+def restarts_corosync(facts: Cluster, node: str) -> bool:
     """Return whether the pending upgrade of *node* includes corosync, whose package restarts it if it runs."""
-    if is_standalone_host(facts):
+    if facts.is_standalone:
         return False
     upgrade = facts.node(node)[UPGRADE].or_none
     return upgrade is not None and any(package.name == "corosync" for package in upgrade.installs)
 
 
-def _can_upgrade_in_place(facts: ClusterFacts, node: str) -> bool:
+def _can_upgrade_in_place(facts: Cluster, node: str) -> bool:
     """Return whether ``node.update`` would accept the pending upgrade of *node*, and leave no kernel pending."""
     return (
         update_packages.upgrade_is_allowed(facts, node=node).met
@@ -118,7 +117,7 @@ def decision_step(
     )
 
 
-def _need_is_known(facts: ClusterFacts, *, node: str, number: int, reboots: bool) -> Verdict:
+def _need_is_known(facts: Cluster, *, node: str, number: int, reboots: bool) -> Verdict:
     if needs_upgrade(facts, node) is None:
         return unmet(f"the pending upgrades of {node} could not be read")
     if (update_packages.apt_update_count(facts, node) or 0) < number:
@@ -126,7 +125,7 @@ def _need_is_known(facts: ClusterFacts, *, node: str, number: int, reboots: bool
     return unmet(f"the kernels of {node} could not be read") if reboots and needs_reboot(facts, node) is None else MET
 
 
-def _has_nothing_to_do(facts: ClusterFacts, *, node: str, reboots: bool) -> Verdict:
+def _has_nothing_to_do(facts: Cluster, *, node: str, reboots: bool) -> Verdict:
     if needs_upgrade(facts, node) is not False:
         return unmet("package changes are pending")
     if reboots and needs_reboot(facts, node) is not False:
@@ -134,7 +133,7 @@ def _has_nothing_to_do(facts: ClusterFacts, *, node: str, reboots: bool) -> Verd
     return Verdict(True, "nothing to upgrade" + (" and no pending kernel" if reboots else ""))
 
 
-def _needs_no_drain(facts: ClusterFacts, *, node: str) -> Verdict:
+def _needs_no_drain(facts: Cluster, *, node: str) -> Verdict:
     if needs_upgrade(facts, node) or needs_reboot(facts, node):
         return failed_permanently(
             f"{node} needs an upgrade or a reboot, but not all of its guests can be migrated. "
@@ -143,7 +142,7 @@ def _needs_no_drain(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET
 
 
-def pending_packages(facts: ClusterFacts, node: str) -> NodePackages:
+def pending_packages(facts: Cluster, node: str) -> NodePackages:
     """Return what an upgrade of *node* would change according to its current package lists."""
     upgrade, boot = facts.node(node)[UPGRADE].or_none, facts.node(node)[NEXT_BOOT].or_none
     if upgrade is None or boot is None:
@@ -168,12 +167,12 @@ def package_results(outcome: Outcome[Any], since: Mapping[str, int]) -> Details:
     return Details(packages=packages, notes=(*notes, *update_packages.kept_files(facts, tuple(since))))
 
 
-def _upgrade_result(facts: ClusterFacts, node: str, since: int) -> NodePackages:
+def _upgrade_result(facts: Cluster, node: str, since: int) -> NodePackages:
     changes = _changes_made(facts, node, update_packages.upgrade_number(since))
     return _node_packages(facts, node, changes, facts.node(node)[UPGRADE].or_none, facts.node(node)[NEXT_BOOT].or_none)
 
 
-def _changes_made(facts: ClusterFacts, node: str, number: int) -> tuple[PackageChange, ...] | None:
+def _changes_made(facts: Cluster, node: str, number: int) -> tuple[PackageChange, ...] | None:
     state, record = facts.node(node)[PACKAGES].or_none, facts.node(node)[PACKAGE_CHANGES].or_none
     if state is None or record is None:
         return None
@@ -184,7 +183,7 @@ def _changes_made(facts: ClusterFacts, node: str, number: int) -> tuple[PackageC
 
 
 def _node_packages(
-    facts: ClusterFacts,
+    facts: Cluster,
     node: str,
     changes: tuple[PackageChange, ...] | None,
     upgrade: Upgrade | None,

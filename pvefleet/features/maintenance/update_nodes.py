@@ -31,7 +31,6 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import OnResume, Step, VerificationStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNIT_STATES, WEB_DAEMONS
 from pvefleet.facts.pve.ha import HA
@@ -45,9 +44,8 @@ from pvefleet.features.ha.crm_commands import crm_accepts_commands
 from pvefleet.features.maintenance import boot_gate, update_need, update_packages
 from pvefleet.model import cluster_health
 from pvefleet.model.advice.votes import missing_votes_fix
-from pvefleet.model.guests.inventory import CONSOLE_TASKS, guest_inventory
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import is_standalone_host
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.inventory import CONSOLE_TASKS
 from pvefleet.model.quorum import qdevice, votes
 from pvefleet.model.quorum.timers import cluster_timers
 from pvefleet.model.services import ServiceState, service_state
@@ -110,7 +108,7 @@ class Update(Procedure[UpdatePremise]):
         """A node that has failed must not prevent aborting the run."""
         return SpecialHosts(optional_for_undo=self.nodes)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from update_packages.findings(facts, self.nodes)
         if not (crm := crm_accepts_commands(facts)).met:
             yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", crm.why)
@@ -122,7 +120,7 @@ class Update(Procedure[UpdatePremise]):
             message = "the upgrade restarts corosync, so the two-node cluster briefly loses quorum"
             yield RESTART_LOSES_QUORUM.finding(facts.cluster or "cluster", message, fix=missing_votes_fix(facts))
 
-    def premise(self, facts: ClusterFacts) -> UpdatePremise:
+    def premise(self, facts: Cluster) -> UpdatePremise:
         if not (healthy := first_unmet(_HEALTHY, facts)).met:
             raise Refused(healthy.why, hint=suggest(self.traits.status_command))
         if self._armed_restarts(facts) and cluster_health.link_count(facts) < _SAFE_LINKS:
@@ -130,7 +128,7 @@ class Update(Procedure[UpdatePremise]):
                 "with only one corosync link, the risk of an armed watchdog cannot be accepted",
                 hint=run_next(self._drain_fix.command),
             )
-        if is_standalone_host(facts):
+        if facts.is_standalone:
             return UpdatePremise((_turn_of(facts, self.nodes[0]),), False, _MIN_STABLE_SECONDS, is_standalone=True)
         timers = cluster_timers(facts)
         if timers is None:
@@ -139,10 +137,10 @@ class Update(Procedure[UpdatePremise]):
         stable_for = max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token))
         return UpdatePremise(turns, qdevice.is_qdevice_voting(facts).met, stable_for)
 
-    def plan_details(self, premise: UpdatePremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: UpdatePremise | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(packages=tuple(update_need.pending_packages(facts, node) for node in self.nodes))
 
-    def impact(self, premise: UpdatePremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: UpdatePremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         lines = ["guests keep running on their nodes; upgraded services restart, which can close open consoles"]
         if armed := [node for node in self.nodes if node in cluster_health.armed_nodes(facts)]:
             lines.append(f"worst case: if corosync or pmxcfs does not restart, HA fences the node ({listed(armed)})")
@@ -171,7 +169,7 @@ class Update(Procedure[UpdatePremise]):
         command = TaskCall("node.reboot", *self.nodes, "--update", "--if-needed")
         return pvefleet_step("Drain each node for its upgrade, and reboot it", command)
 
-    def _armed_restarts(self, facts: ClusterFacts) -> list[str]:
+    def _armed_restarts(self, facts: Cluster) -> list[str]:
         """Return the nodes on which the upgrade would restart corosync while the HA watchdog is armed."""
         armed = cluster_health.armed_nodes(facts)
         return [node for node in self.nodes if node in armed and update_need.restarts_corosync(facts, node)]
@@ -251,17 +249,17 @@ class Update(Procedure[UpdatePremise]):
             yield from (self._drain_fix, *run_next(self._drain_fix.command))
 
 
-def _turn_of(facts: ClusterFacts, node: str) -> UpdateTurn:
+def _turn_of(facts: Cluster, node: str) -> UpdateTurn:
     lists = update_packages.apt_update_count(facts, node)
     states = {unit: service_state(facts.node(node), unit) for unit in (*WEB_DAEMONS, SCHEDULER, *HA_DAEMONS)}
     if lists is None or not all(state.is_read for state in states.values()):
         raise Refused(f"the {'package' if lists is None else 'service'} status of {node} could not be read")
-    promises = guest_state.promise_unchanged(guest for guest in guest_inventory(facts).guests if guest.node == node)
+    promises = guest_state.promise_unchanged(guest for guest in facts.guests if guest.node == node)
     services = tuple(unit for unit, state in states.items() if state.value.is_up)
     return UpdateTurn(node, lists, services, tuple(promise for promise in promises if promise.running))
 
 
-def _corosync_risk_is_accepted(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
+def _corosync_risk_is_accepted(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check the rules of ``cluster.restart-corosync`` for the watchdog and quorum, if corosync is upgraded."""
     if not update_need.restarts_corosync(facts, node):
         return MET
@@ -277,7 +275,7 @@ def _corosync_risk_is_accepted(facts: ClusterFacts, *, node: str, accepted: Sequ
     )
 
 
-def _corosync_would_restart(facts: ClusterFacts, *, node: str) -> Verdict:
+def _corosync_would_restart(facts: Cluster, *, node: str) -> Verdict:
     """Check that corosync would start and rejoin the cluster, if it is upgraded."""
     checks = (cluster_health.is_config_valid, cluster_health.has_cluster_authkey, cluster_health.has_space_for_corosync)
     if not update_need.restarts_corosync(facts, node):
@@ -285,21 +283,21 @@ def _corosync_would_restart(facts: ClusterFacts, *, node: str) -> Verdict:
     return first_unmet((cluster_health.all_run_same_config, *(partial(check, node=node) for check in checks)), facts)
 
 
-def _no_task_runs(facts: ClusterFacts, *, node: str) -> Verdict:
+def _no_task_runs(facts: Cluster, *, node: str) -> Verdict:
     """Check that no task runs on *node*. A task that ends while pmxcfs restarts can leave its guest locked."""
     tasks = facts.node(node)[GUEST_MARKS].tasks.value
     busy = [task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS]
     return unmet(f"a task is still running on {node}: {busy[0]}") if busy else MET
 
 
-def _services_are_active(facts: ClusterFacts, *, node: str, services: Sequence[str]) -> Verdict:
+def _services_are_active(facts: Cluster, *, node: str, services: Sequence[str]) -> Verdict:
     down = [unit for unit in services if service_state(facts.node(node), unit).value is not ServiceState.RUNNING]
     return unmet(f"services are not running on {node} after the upgrade: {', '.join(down)}") if down else MET
 
 
-def _lrm_has_resumed(facts: ClusterFacts, *, node: str) -> Verdict:
+def _lrm_has_resumed(facts: Cluster, *, node: str) -> Verdict:
     """Check that the LRM has restarted, and that the CRM has unfrozen the node's HA resources."""
-    model = build_ha_model(facts)
+    model = facts.ha
     if model.has_resources and any(
         lrm.name == node and lrm.status and lrm.status.mode == "restart" for lrm in model.lrms
     ):

@@ -27,7 +27,6 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Diagnosis
 from pvefleet.engine.transfer_watch import migrations_from
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
@@ -37,6 +36,8 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import FOLDER, TASKS
 from pvefleet.facts.section import Reads
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
@@ -94,13 +95,13 @@ over
 """
 
 
-def apt_update_count(facts: ClusterFacts, node: str) -> int | None:
+def apt_update_count(facts: Cluster, node: str) -> int | None:
     """Return how many times pvefleet has run ``apt-get update`` on *node*, or None if that was not read."""
     state = facts.node(node)[PACKAGES].or_none
     return state.lists_read if state else None
 
 
-def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
+def findings(facts: Cluster, nodes: tuple[str, ...]) -> Iterator[Finding]:
     """Yield what blocks the upgrades according to the current package lists, and the packages that would be removed."""
     for node in (member for member in facts.responding_nodes if member.name in nodes):
         state, upgrade = node[PACKAGES].or_none, node[UPGRADE_SECTION].or_none
@@ -117,7 +118,7 @@ def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
             yield UPGRADE_REMOVES_PACKAGES.finding(node.name, f"an upgrade of {node.name} would remove {_named(names)}")
 
 
-def upgrade_is_allowed(facts: ClusterFacts, *, node: str) -> Verdict:
+def upgrade_is_allowed(facts: Cluster, *, node: str) -> Verdict:
     """Check that no package is partially installed, and that Proxmox VE stays installed in its major release."""
     seen = facts.responding_node(node)
     state = facts.node(node)[PACKAGES].or_none
@@ -134,13 +135,13 @@ def upgrade_is_allowed(facts: ClusterFacts, *, node: str) -> Verdict:
     return failed_permanently(_other_release(node, major)) if major else MET
 
 
-def _allowed_by_new_lists(facts: ClusterFacts, *, node: str) -> Verdict:
+def _allowed_by_new_lists(facts: Cluster, *, node: str) -> Verdict:
     """Check that the new package lists allow an upgrade. The simulation is unreliable while they are downloading."""
     progress = _progress(facts, node, LISTS)
     return unmet(progress) if progress else upgrade_is_allowed(facts, node=node)
 
 
-def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
+def _lists_are_new(facts: Cluster, *, node: str, number: int) -> Verdict:
     """Check that update *number* of the package lists has finished. An unreachable node is updated in its own turn."""
     if not any(member.name == node for member in facts.responding_nodes):
         return MET
@@ -150,7 +151,7 @@ def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     return unmet(_progress(facts, node, LISTS) or f"apt-get update has not finished on {node}")
 
 
-def is_upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
+def is_upgraded(facts: Cluster, *, node: str, number: int) -> Verdict:
     """Check that all packages were upgraded from the lists of update *number*, and none is partially installed."""
     state = facts.node(node)[PACKAGES].value
     if state.upgraded >= number and not state.half_done:
@@ -160,19 +161,19 @@ def is_upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     return unmet(_progress(facts, node, UPGRADE) or problem or f"the package upgrade has not finished on {node}")
 
 
-def _progress(facts: ClusterFacts, node: str, name: str) -> str:
+def _progress(facts: Cluster, node: str, name: str) -> str:
     """Return the last line that the task *name* has printed, or an empty string if the task is not running."""
     task = detached_tasks.task_on(facts, node=node, task=name)
     return f"{node}: {task.last_line or 'apt is running'}" if task and task.running else ""
 
 
-def _apt_succeeded(facts: ClusterFacts, *, node: str, task: str, done: Check) -> Verdict:
+def _apt_succeeded(facts: Cluster, *, node: str, task: str, done: Check) -> Verdict:
     """Check that apt has succeeded. If a power loss destroyed the exit status, the script's marker file proves it."""
     ended = detached_tasks.not_failed(facts, node=node, task=task)
     return MET if ended.final and done(facts).met else ended
 
 
-def _upgrade_succeeded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
+def _upgrade_succeeded(facts: Cluster, *, node: str, number: int) -> Verdict:
     """Check that the upgrade has succeeded. If it left packages partially installed, also report the fix."""
     ended = _apt_succeeded(facts, node=node, task=UPGRADE, done=partial(is_upgraded, node=node, number=number))
     state = facts.node(node)[PACKAGES].or_none
@@ -183,7 +184,7 @@ def _upgrade_succeeded(facts: ClusterFacts, *, node: str, number: int) -> Verdic
     )
 
 
-def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
+def kept_files(facts: Cluster, nodes: tuple[str, ...]) -> Iterator[str]:
     """Yield a line for each node on which locally modified configuration files were kept."""
     for node in nodes:
         state = facts.node(node)[PACKAGES].or_none
@@ -255,7 +256,7 @@ def upgrade_step(
     gate_reads: Reads = frozenset(),
     reads: Reads = frozenset(),
     settled: Sequence[Check] = (),
-    steady: Callable[[ClusterFacts], Hashable] | None = None,
+    steady: Callable[[Cluster], Hashable] | None = None,
     stable_for: float = 0.0,
     expects: Sequence[Expected] = (),
 ) -> ActionStep:
@@ -301,7 +302,7 @@ def upgrade_step(
     )
 
 
-def _partial_install_fix(facts: ClusterFacts, *, node: str) -> Fix:
+def _partial_install_fix(facts: Cluster, *, node: str) -> Fix:
     """Return the repair of an interrupted dpkg. Partially installed packages are normal while apt is running."""
     state = facts.node(node)[PACKAGES].or_none
     if state is None or not state.half_done or not detached_tasks.is_not_running(facts, node=node, task=UPGRADE).met:
@@ -360,7 +361,7 @@ def _repair_message(node: str, state: PackageState) -> str:
     return f"{_partial_install_message(node, state)}; complete the installation on {node}: {_REPAIR_COMMAND}"
 
 
-def _unknown(node: NodeFacts) -> str:
+def _unknown(node: ClusterNode) -> str:
     problem = node[UPGRADE_SECTION].problem if node.has(UPGRADE_SECTION) else None
     return f"could not simulate the upgrade of {node.name}: {problem.message if problem else 'apt was not run'}"
 

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry, node_key
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.membership.preflight_records import Candidate
+from pvefleet.model.cluster import Cluster
 
 NO_LINK = "none"
 """The ``--address`` value that removes a link from a node."""
@@ -42,7 +42,7 @@ def select_candidates(
     )
 
 
-def with_default_link(facts: ClusterFacts, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
+def with_default_link(facts: Cluster, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
     """Return *chosen* with a default link 0 for nodes without links: the node's resolved hostname, as in ``pvecm``."""
     names = {node.name: node[PREFLIGHT].names.or_none for node in facts.responding_nodes if node.has(PREFLIGHT)}
     own_addresses = {name: resolved[0].addresses for name, resolved in names.items() if resolved}
@@ -54,7 +54,6 @@ def with_default_link(facts: ClusterFacts, chosen: Sequence[Candidate]) -> tuple
     )
 
 
-def founder_first(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> list[NodeEntry]:
+def founder_first(facts: Cluster, entries: Sequence[NodeEntry]) -> list[NodeEntry]:
     """Return *entries* with the nodes that have guests first. Only the node that creates a cluster keeps its guests."""
-    listings = {node.name: node.guests_owned.or_none for node in facts.responding_nodes}
-    return sorted(entries, key=lambda entry: not ((listing := listings.get(entry.name)) and listing.guests))
+    return sorted(entries, key=lambda entry: not facts.node(entry.name).known_guests.or_none)

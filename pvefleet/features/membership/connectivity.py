@@ -11,13 +11,13 @@ from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.core.report import LinkState
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.corosync.link_edit import link_port
 from pvefleet.features.membership.preflight_records import Candidate, LinkEnd, Pair, Pairs, Participant, Path
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.addresses import find_own_address, own_addresses
 from pvefleet.model.network.links import link_rows
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.ssh_trust import may_log_in
 from pvefleet.model.nodes.standing import cluster_conf, restrict_to_nodelist
 
@@ -154,7 +154,7 @@ def _datagram_arrived(
     return False if ended - began >= MIN_OVERLAP_SECONDS else None
 
 
-def select_participants(facts: ClusterFacts, candidates: Sequence[Candidate]) -> tuple[Participant, ...]:
+def select_participants(facts: Cluster, candidates: Sequence[Candidate]) -> tuple[Participant, ...]:
     """Return each responding member or candidate, with those of its link addresses that are configured on it."""
     record = cluster_conf(facts)
     links = {node.name: node.addresses for node in record.conf.nodes if node.name} if record else {}
@@ -177,11 +177,11 @@ def select_participants(facts: ClusterFacts, candidates: Sequence[Candidate]) ->
     return tuple(found)
 
 
-def supplement_from_facts(facts: ClusterFacts, pairs: Pairs) -> Pairs:
+def supplement_from_facts(facts: Cluster, pairs: Pairs) -> Pairs:
     """Return *pairs* with SSH trust added from the key files, and the state of links between members from corosync."""
     up = {
         (row.source, row.target, row.link): row.state is LinkState.CONNECTED
-        for row in link_rows(facts, membership(restrict_to_nodelist(facts)))
+        for row in link_rows(facts, restrict_to_nodelist(facts).membership)
         if row.state is not LinkState.UNKNOWN
     }
     nodes = {node.name: node for node in facts.responding_nodes}
@@ -200,14 +200,14 @@ def supplement_from_facts(facts: ClusterFacts, pairs: Pairs) -> Pairs:
     return replace(pairs, all=tuple(complete(pair) for pair in pairs.all))
 
 
-def _offline_nodes(facts: ClusterFacts) -> frozenset[str]:
+def _offline_nodes(facts: Cluster) -> frozenset[str]:
     """Return the listed nodes that are offline. Their corosync link state says nothing about the network."""
-    cluster_membership = membership(restrict_to_nodelist(facts))
+    cluster_membership = restrict_to_nodelist(facts).membership
     online_ids = cluster_membership.main.members if cluster_membership.main else frozenset()
     return frozenset(peer.name for peer in cluster_membership.peers if peer.nodeid not in online_ids)
 
 
-def _ssh_trusted(source: NodeFacts, target: NodeFacts, pair: Pair) -> bool | None:
+def _ssh_trusted(source: ClusterNode, target: ClusterNode, pair: Pair) -> bool | None:
     source_keys = source[PREFLIGHT].keys.or_none
     target_keys = target[PREFLIGHT].keys.or_none
     if source_keys is None or target_keys is None:

@@ -15,7 +15,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
@@ -23,6 +22,7 @@ from pvefleet.features.membership import join_checks as joining
 from pvefleet.features.membership import preflight
 from pvefleet.features.membership.join_scripts import member_options
 from pvefleet.features.membership.preflight_records import Candidate
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.detached_tasks import is_not_running
 
 _TASK = "create"
@@ -58,10 +58,10 @@ class CreateCluster(Procedure[CreatePremise]):
         if outcome.applied:
             yield pvefleet_step("", TaskCall("-H NODE cluster.join"), condition="To add another node to the cluster")
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from preflight.create_findings(facts, founder=self.founder)
 
-    def premise(self, facts: ClusterFacts) -> CreatePremise:
+    def premise(self, facts: Cluster) -> CreatePremise:
         return CreatePremise(facts.cluster)
 
     def lanes(self, premise: CreatePremise) -> Iterator[Lane]:

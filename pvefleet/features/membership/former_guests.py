@@ -13,18 +13,17 @@ from pvefleet.core.findings.preflight import GUESTS_UNDER_SAME_NODE_NAME
 from pvefleet.core.formatting import count, listed, selector_for
 from pvefleet.core.storage.types import is_sharing_unknown
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, guests_without_disks
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.membership.join_premise import InheritedGuests
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import assigned_by_any
-from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.separated import has_kept_cluster_files
 from pvefleet.model.nodes.standing import cluster_conf
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool, unavailable_pool
 from pvefleet.model.replicas.unreplicated import displaced_guests, overwrite_cause
 from pvefleet.model.replicas.volumes import dataset_of, local_disks
@@ -62,13 +61,13 @@ class FormerGuest:
     pool: UnavailablePool | None = None
 
 
-def former_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFacts]) -> list[FormerGuest]:
+def former_guests(facts: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> list[FormerGuest]:
     """Return the guests that any of the *members* assigns to *node*."""
     return [_check_disks(facts, node.name, vmid) for vmid in sorted(assigned_by_any(facts, members, node.name))]
 
 
-def _check_disks(facts: ClusterFacts, node: str, vmid: int) -> FormerGuest:
-    view = replication_view(facts)
+def _check_disks(facts: Cluster, node: str, vmid: int) -> FormerGuest:
+    view = facts.replication
     conf, storages, owner = view.configs.get(vmid), view.storages.or_none, view.owners.get(node)
     if conf is None or storages is None:
         return FormerGuest(vmid, Disks.NOT_CHECKED, "disks not checked: its configuration was not read")
@@ -94,7 +93,7 @@ def _check_disks(facts: ClusterFacts, node: str, vmid: int) -> FormerGuest:
     return FormerGuest(vmid, Disks.FOUND, f"all local disks exist on {node}")
 
 
-def former_guest_findings(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
+def former_guest_findings(facts: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
     """Yield a finding if *node* would inherit guests. Its fix depends on whether their disks exist."""
     guests = former_guests(facts, node, members)
     if not guests:
@@ -141,9 +140,9 @@ def former_guest_findings(facts: ClusterFacts, node: NodeFacts, members: Sequenc
     )
 
 
-def overwritten_data_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+def overwritten_data_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding for each volume on *node* of a guest that was recovered elsewhere and replicates back to it."""
-    owner = replication_view(facts).owners.get(node.name)
+    owner = facts.replication.owners.get(node.name)
     if owner is None or not owner.disks:
         return
     for guest in displaced_guests(facts, node.name):
@@ -156,7 +155,7 @@ def overwritten_data_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[
                 )
 
 
-def _join_options(facts: ClusterFacts, node: str, reason: str) -> tuple[str, ...]:
+def _join_options(facts: Cluster, node: str, reason: str) -> tuple[str, ...]:
     """Return the options without which the join of *node* is refused."""
     record = cluster_conf(facts)
     qdevice = ("--redo-qdevice",) if record and record.conf.qdevice else ()
@@ -167,10 +166,10 @@ def _vmids(guests: Sequence[FormerGuest]) -> str:
     return f"{'guests' if len(guests) > 1 else 'guest'} {listed([guest.vmid for guest in guests])}"
 
 
-def inherited_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFacts]) -> InheritedGuests:
+def inherited_guests(facts: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> InheritedGuests:
     """Sort the guests that *node* inherits by what they need after the join. Templates never run and are omitted."""
-    view = replication_view(facts)
-    resources = build_ha_model(facts).resources.or_else({}).values()
+    view = facts.replication
+    resources = facts.ha.resources.or_else({}).values()
     managed = {resource.vmid for resource in resources if resource.state != "ignored"}
     onboot, others, unverified = list[int](), list[int](), list[int]()
     for guest in former_guests(facts, node, members):

@@ -29,7 +29,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
@@ -51,7 +50,9 @@ from pvefleet.features.membership.join_scripts import key_without_comment, membe
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
 from pvefleet.features.membership.qdevice_steps import remove_qdevice_step, setup_precheck_commands, setup_qdevice_step
 from pvefleet.model import cluster_health
-from pvefleet.model.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
+from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_nodelist
 from pvefleet.model.quorum.qdevice import algorithm_suits_node_count
 from pvefleet.model.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.model.runs import detached_tasks as detached
@@ -112,14 +113,14 @@ class JoinCluster(Procedure[JoinPremise]):
         """A node that died during its join cannot harm the other nodes."""
         return SpecialHosts(optional_for_undo=tuple(joiner.name for joiner in self.joiners))
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the findings of the complete preflight, except for those that the join resolves itself."""
         resolved = (SSH_KEYS_NOT_EXCHANGED, *((CLUSTER_HAS_QDEVICE,) if self.redo_qdevice else ()))
         for finding in joining.join_findings(facts, self.joiners, self.pairs, login=self.login):
             if finding.code not in resolved:
                 yield finding
 
-    def premise(self, facts: ClusterFacts) -> JoinPremise:
+    def premise(self, facts: Cluster) -> JoinPremise:
         """Return the nodes to join and the member to contact. Refuse if a fact that the commands need is unknown."""
         record, current_timers = cluster_conf(facts), cluster_timers(facts)
         pending = joining.pending_joiners(facts, self.joiners)
@@ -160,7 +161,7 @@ class JoinCluster(Procedure[JoinPremise]):
             quorate=bool(seed.quorum.or_none and seed.quorum.value.quorate),
         )
 
-    def impact(self, premise: JoinPremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: JoinPremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Return the nodes whose /etc/pve is replaced."""
         names = [newcomer.candidate.name for newcomer in premise.newcomers if not newcomer.has_cluster_conf]
         return (f"/etc/pve on {listed(names)} is replaced with the cluster's configuration",) if names else ()
@@ -187,7 +188,7 @@ class JoinCluster(Procedure[JoinPremise]):
         stays = algorithm_suits_node_count(device, nodes) and all(newcomer.has_cluster_conf for newcomer in newcomers)
         return "" if stays else device.host or ""
 
-    def _choose_contact(self, existing: tuple[NodeFacts, ...], unreached: Collection[str]) -> NodeFacts:
+    def _choose_contact(self, existing: tuple[ClusterNode, ...], unreached: Collection[str]) -> ClusterNode:
         """Return the member to contact: the requested one, else the first quorate one, else the first that responded.
 
         Among otherwise equal members, those in *unreached*, which a newcomer cannot reach, come last.
@@ -378,14 +379,14 @@ class JoinCluster(Procedure[JoinPremise]):
         )
 
 
-def _newcomer(facts: ClusterFacts, candidate: Candidate, node: NodeFacts, members: Sequence[NodeFacts]) -> Newcomer:
+def _newcomer(facts: Cluster, candidate: Candidate, node: ClusterNode, members: Sequence[ClusterNode]) -> Newcomer:
     keys = node[PREFLIGHT].keys.or_none
     if keys is None or not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
             hint=suggest(TaskCall("-H", node.name, "cluster.exec", "--", "pvecm", "updatecerts")),
         )
-    state = node_standing(facts, node.name)
+    state = facts.standing_of(node.name)
     inside = state in (Standing.MEMBER, Standing.AWAY)
     guests = InheritedGuests() if inside else inherited_guests(facts, node, members)
     return Newcomer(candidate, node.pve_name, keys.user, inside or state is Standing.HALF_JOINED, inside, guests)
@@ -414,7 +415,7 @@ def _onboot_guests(premise: JoinPremise) -> list[int]:
     return [vmid for newcomer in premise.newcomers for vmid in newcomer.guests.onboot]
 
 
-def _member_address(node: NodeFacts) -> str:
+def _member_address(node: ClusterNode) -> str:
     """Return a member's address: its resolved hostname, or else the address of its first corosync link."""
     member_list = node.members.or_none
     own_ip = (

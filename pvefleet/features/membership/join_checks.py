@@ -11,15 +11,14 @@ from functools import partial
 
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.joining import JOIN_WILL_RESUME, LOGIN_PUBLIC_KEY_UNKNOWN, ONLY_MEMBER_MAY_SELF_FENCE
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.membership import preflight, preflight_network, preflight_node, removal
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
 from pvefleet.model import cluster_health
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.reinstalled import reinstalled_nodes
 from pvefleet.model.nodes.separated import separated_nodes
-from pvefleet.model.nodes.standing import Standing, node_standing, restrict_to_nodelist
+from pvefleet.model.nodes.standing import Standing, restrict_to_nodelist
 from pvefleet.model.runs.detached_tasks import task_on
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 
@@ -31,7 +30,7 @@ _INTERRUPTED_STATES = (Standing.HALF_JOINED, Standing.AWAY)
 
 
 def join_findings(
-    facts: ClusterFacts, joiners: Sequence[Candidate], pairs: Pairs | None, *, login: str
+    facts: Cluster, joiners: Sequence[Candidate], pairs: Pairs | None, *, login: str
 ) -> Iterator[Finding]:
     """Yield the findings for joining *joiners* in order. Leftovers of an interrupted join do not block it.
 
@@ -45,12 +44,12 @@ def join_findings(
         yield LOGIN_PUBLIC_KEY_UNKNOWN.finding(pending[0].name, message)
     if pending:
         yield from sole_member_watchdog_findings(restrict_to_nodelist(facts))
-    interrupted = [joiner for joiner in joiners if node_standing(facts, joiner.name) in _INTERRUPTED_STATES]
+    interrupted = [joiner for joiner in joiners if facts.standing_of(joiner.name) in _INTERRUPTED_STATES]
     if not interrupted:
         yield from preflight.preflight_findings(facts, joiners=joiners, pairs=pairs)
         return
     for joiner in interrupted:
-        half_joined = node_standing(facts, joiner.name) is Standing.HALF_JOINED
+        half_joined = facts.standing_of(joiner.name) is Standing.HALF_JOINED
         state = "does not have the cluster configuration" if half_joined else "is offline in corosync"
         message = f"the join of {joiner.name} is incomplete: the node is in the nodelist, but {state}"
         if joiner.name in reinstalled_nodes(facts):
@@ -60,7 +59,7 @@ def join_findings(
         yield JOIN_WILL_RESUME.finding(joiner.name, message)
     # Evaluate the joins as they will run: nodes that have the cluster configuration are completed first, and the other
     # interrupted nodes are removed from the nodelist.
-    returning = [joiner for joiner in joiners if node_standing(facts, joiner.name) is Standing.AWAY]
+    returning = [joiner for joiner in joiners if facts.standing_of(joiner.name) is Standing.AWAY]
     cleaned_facts = preflight.without_nodelist_entries(facts, [joiner.name for joiner in interrupted])
     yield from preflight.preflight_findings(
         cleaned_facts,
@@ -76,7 +75,7 @@ def join_findings(
         yield from preflight_network.network_findings(facts, pairs, [joiner.name for joiner in returning])
 
 
-def sole_member_watchdog_findings(cluster_facts: ClusterFacts) -> Iterator[Finding]:
+def sole_member_watchdog_findings(cluster_facts: Cluster) -> Iterator[Finding]:
     """Yield a finding if the only member would self-fence should the second node fail to come up.
 
     *cluster_facts* holds the facts of the cluster's nodes only, with HA. If the cluster does not exist yet, it holds
@@ -89,7 +88,7 @@ def sole_member_watchdog_findings(cluster_facts: ClusterFacts) -> Iterator[Findi
         )
 
 
-def pending_joiners(facts: ClusterFacts, joiners: Sequence[Candidate]) -> tuple[Candidate, ...]:
+def pending_joiners(facts: Cluster, joiners: Sequence[Candidate]) -> tuple[Candidate, ...]:
     """Return the joiners that are not working members yet, or that have no node certificate."""
     return tuple(
         joiner
@@ -98,7 +97,7 @@ def pending_joiners(facts: ClusterFacts, joiners: Sequence[Candidate]) -> tuple[
     )
 
 
-def unreachable_apis(facts: ClusterFacts, joiners: Sequence[Candidate], pairs: Pairs | None) -> dict[str, list[str]]:
+def unreachable_apis(facts: Cluster, joiners: Sequence[Candidate], pairs: Pairs | None) -> dict[str, list[str]]:
     """Map each node whose API port is unreachable to the joiners that cannot reach it and are not yet admitted."""
     not_admitted = {
         joiner.name for joiner in pending_joiners(facts, joiners) if not is_admitted(facts, node=joiner.name).met
@@ -110,7 +109,7 @@ def unreachable_apis(facts: ClusterFacts, joiners: Sequence[Candidate], pairs: P
     return blocked_sources
 
 
-def join_prechecks_pass(facts: ClusterFacts, *, joiner: Candidate, accepted: Collection[str]) -> Verdict:
+def join_prechecks_pass(facts: Cluster, *, joiner: Candidate, accepted: Collection[str]) -> Verdict:
     """Repeat the pre-checks for *joiner* just before its join. *accepted* lists accepted risks as ``CODE:SUBJECT``."""
     for finding in preflight.preflight_findings(facts, joiners=(joiner,)):
         is_accepted = finding.acceptable and f"{finding.code}:{finding.subject}" in accepted
@@ -119,31 +118,31 @@ def join_prechecks_pass(facts: ClusterFacts, *, joiner: Candidate, accepted: Col
     return MET
 
 
-def has_no_stale_entry(facts: ClusterFacts, *, node: str) -> Verdict:
+def has_no_stale_entry(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* has no stale nodelist entry: listed, but in no cluster and with no join running."""
-    if node_standing(facts, node) is Standing.HALF_JOINED and no_join_running(facts, node=node).met:
+    if facts.standing_of(node) is Standing.HALF_JOINED and no_join_running(facts, node=node).met:
         return unmet(f"{node} is in the corosync nodelist, but has no cluster configuration")
     return MET
 
 
-def allows_qdevice_removal(facts: ClusterFacts, *, node: str, members: Collection[str]) -> Verdict:
+def allows_qdevice_removal(facts: Cluster, *, node: str, members: Collection[str]) -> Verdict:
     """Check that *node* does not block the removal of a QDevice, or that *members* no longer have a QDevice."""
     return MET if removal.is_qdevice_removed(facts, staying=members).met else has_no_stale_entry(facts, node=node)
 
 
-def has_stale_entry(facts: ClusterFacts, *, node: str) -> Verdict:
+def has_stale_entry(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* is in the nodelist but reports being in no cluster, so it cannot be part of any quorum."""
     if has_no_stale_entry(facts, node=node).met:
         return unmet(f"could not confirm that {node} is a standalone node with a stale nodelist entry")
     return MET
 
 
-def is_admitted(facts: ClusterFacts, *, node: str, task: str = JOIN_TASK) -> Verdict:
+def is_admitted(facts: Cluster, *, node: str, task: str = JOIN_TASK) -> Verdict:
     """Check that *node* is in the nodelist and has the cluster configuration; fail permanently if *task* failed."""
     node_facts = facts.node(node)
     if not node_facts.responded:
         return unmet(f"{node} could not be read: {node_facts.error.message if node_facts.error else 'no response'}")
-    if node_standing(facts, node) in (Standing.MEMBER, Standing.AWAY):
+    if facts.standing_of(node) in (Standing.MEMBER, Standing.AWAY):
         return MET
     task_state = task_on(facts, node=node, task=task)
     if task_state is not None and task_state.failure:
@@ -153,7 +152,7 @@ def is_admitted(facts: ClusterFacts, *, node: str, task: str = JOIN_TASK) -> Ver
     )
 
 
-def join_has_settled(facts: ClusterFacts, *, node: str) -> Verdict:
+def join_has_settled(facts: Cluster, *, node: str) -> Verdict:
     """Check that the join got as far as it can unaided: *node* is a member, or has an outdated corosync.conf."""
     if has_outdated_conf(facts, node=node):
         return MET
@@ -164,7 +163,7 @@ def join_has_settled(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet(f"{node}: {task.last_line}") if task and task.running else MET
 
 
-def has_outdated_conf(facts: ClusterFacts, *, node: str) -> bool:
+def has_outdated_conf(facts: Cluster, *, node: str) -> bool:
     """Return whether corosync refuses to run on *node* because corosync.conf changed during the join."""
     node_facts = facts.node(node)
     own_conf = node_facts.conf_running_file.or_none
@@ -179,7 +178,7 @@ def has_outdated_conf(facts: ClusterFacts, *, node: str) -> bool:
     return own_conf is not None and not node_facts.quorum.is_read and own_conf.conf.config_version < newest
 
 
-def is_full_member(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_full_member(facts: Cluster, *, node: str) -> Verdict:
     """Check that every member sees *node*, with quorum, all of its links, the same configuration and writable pmxcfs.
 
     Links between other nodes are ignored, because they may have been down before the join.
@@ -196,7 +195,7 @@ def is_full_member(facts: ClusterFacts, *, node: str) -> Verdict:
     )
 
 
-def has_node_certificate(facts: ClusterFacts, *, node: str) -> Verdict:
+def has_node_certificate(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* has a node certificate. The join discards the old one along with the node's /etc/pve."""
     preflight_facts = facts.node(node).get(PREFLIGHT)
     return (
@@ -204,7 +203,7 @@ def has_node_certificate(facts: ClusterFacts, *, node: str) -> Verdict:
     )
 
 
-def login_works(facts: ClusterFacts, *, node: str) -> Verdict:
+def login_works(facts: Cluster, *, node: str) -> Verdict:
     """Check that a new SSH login to *node* succeeds."""
     failures = dict(facts.logins)
     if node not in failures:
@@ -212,7 +211,7 @@ def login_works(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet(f"a new SSH login to {node} failed: {failures[node]}") if failures[node] else MET
 
 
-def keys_are_authorized(facts: ClusterFacts, *, node: str, through: str, keys: Collection[str]) -> Verdict:
+def keys_are_authorized(facts: Cluster, *, node: str, through: str, keys: Collection[str]) -> Verdict:
     """Check that the cluster authorizes all *keys* (``TYPE BASE64``), or that *node* has already been admitted."""
     if is_admitted(facts, node=node).met:
         return MET
@@ -222,7 +221,7 @@ def keys_are_authorized(facts: ClusterFacts, *, node: str, through: str, keys: C
     return MET if set(keys) <= accepted else unmet(f"the SSH keys for {node} are not authorized on {through} yet")
 
 
-def key_is_revoked(facts: ClusterFacts, *, node: str, through: str, key: str) -> Verdict:
+def key_is_revoked(facts: Cluster, *, node: str, through: str, key: str) -> Verdict:
     """Check that the cluster does not authorize *key*, unless *node* is a working member."""
     if is_working_member(facts, node=node).met:
         return MET
@@ -232,12 +231,12 @@ def key_is_revoked(facts: ClusterFacts, *, node: str, through: str, key: str) ->
     return unmet(f"the SSH key of {node} is still authorized on {through}") if key in accepted else MET
 
 
-def is_working_member(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_working_member(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* is a working member: quorate, with writable pmxcfs, and seen by all quorate nodes.
 
     Such a node is not a leftover of a failed join, whatever other problems the cluster has.
     """
-    node_facts, peer = facts.node(node), membership(facts).by_name(node)
+    node_facts, peer = facts.node(node), facts.membership.by_name(node)
     if peer is None or not node_facts.quorum.is_read or not node_facts.quorum.value.quorate:
         return unmet(f"{node} is not a quorate cluster member")
     missing_from = [
@@ -252,21 +251,21 @@ def is_working_member(facts: ClusterFacts, *, node: str) -> Verdict:
     return cluster_health.is_pmxcfs_writable(facts, node=node)
 
 
-def is_member_or_unlisted(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_member_or_unlisted(facts: Cluster, *, node: str) -> Verdict:
     """Check that the join has ended and that *node* is either a working member or not in the nodelist."""
     ended = no_join_running(facts, node=node)
-    return is_working_member(facts, node=node) if ended.met and membership(facts).by_name(node) else ended
+    return is_working_member(facts, node=node) if ended.met and facts.membership.by_name(node) else ended
 
 
-def no_join_running(facts: ClusterFacts, *, node: str) -> Verdict:
+def no_join_running(facts: Cluster, *, node: str) -> Verdict:
     """Check that no join task is seen running on *node*. A node that has died passes."""
     task = task_on(facts, node=node, task=JOIN_TASK)
     return unmet(f"the join of {node} is still running: {task.last_line}") if task and task.running else MET
 
 
-def members_see_each_other(facts: ClusterFacts, *, others: Collection[str]) -> Verdict:
+def members_see_each_other(facts: Cluster, *, others: Collection[str]) -> Verdict:
     """Check that the previous members, *others*, all see each other, so that no other partition can be quorate."""
-    ids = {peer.name: peer.nodeid for peer in membership(facts).peers}
+    ids = {peer.name: peer.nodeid for peer in facts.membership.peers}
     for name in others:
         view = facts.node(name).quorum.or_none
         if view is None:
@@ -277,6 +276,6 @@ def members_see_each_other(facts: ClusterFacts, *, others: Collection[str]) -> V
     return MET
 
 
-def _authorized_keys(facts: ClusterFacts, name: str) -> frozenset[str] | None:
+def _authorized_keys(facts: Cluster, name: str) -> frozenset[str] | None:
     preflight_facts = facts.node(name).get(PREFLIGHT)
     return preflight_facts.keys.value.accepted if preflight_facts and preflight_facts.keys.or_none else None

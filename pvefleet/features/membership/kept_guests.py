@@ -7,71 +7,58 @@ from collections.abc import Iterator, Mapping, Sequence
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.machine_states import is_onboot
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison.compare import INSTANCE_READS, compare_with_config
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outside import guest_identifiers
 from pvefleet.model.guests.ownership import guest_list_of, guests_on
-from pvefleet.model.membership import quorate_nodes
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 
 READS: Reads = INSTANCE_READS | standby.READS
 
 
-def _own_files(facts: ClusterFacts, name: str) -> list[ConfigFile]:
-    node = facts.node(name)
-    files = node[GUEST_CONFIGS].files.or_none
-    return [file for file in files.files if file.node == node.pve_name] if files else []
-
-
-def other_instances(facts: ClusterFacts, name: str) -> Mapping[int, str]:
+def other_instances(facts: Cluster, name: str) -> Mapping[int, str]:
     """Return a clause for each guest of the node *name* that also exists on another node or on a standby."""
     comparison = compare_with_config(facts)
-    others = [guest for guest in guest_inventory(facts).guests if guest.node != name]
+    others = [guest for guest in facts.guests if guest.node != name]
     by_key = {key: guest for guest in others for key in (guest.vmid, *guest_identifiers(guest.conf))}
     on_standbys = {pair.original.vmid: pair.description for pair in standby.second_instances(facts)}
     found = {}
-    for file in _own_files(facts, name):
-        keys = (*sorted(guest_identifiers(file.conf)), file.vmid)
+    for vmid, conf in facts.node(name).own_configs.or_else({}).items():
+        keys = (*sorted(guest_identifiers(conf)), vmid)
         if guest := next((by_key[key] for key in keys if key in by_key), None):
             is_running = any(instance.node == guest.node for instance in comparison.instances.get(guest.vmid, ()))
             state = "is running" if is_running else "exists"
-            found[file.vmid] = f"the cluster's guest {guest.vmid} {state} on {guest.node}"
-        elif discrepancies := comparison.of(file.vmid):
-            found[file.vmid] = discrepancies[0].description
-        elif file.vmid in on_standbys:
-            found[file.vmid] = on_standbys[file.vmid]
+            found[vmid] = f"the cluster's guest {guest.vmid} {state} on {guest.node}"
+        elif discrepancies := comparison.of(vmid):
+            found[vmid] = discrepancies[0].description
+        elif vmid in on_standbys:
+            found[vmid] = on_standbys[vmid]
     return found
 
 
-def unsafe_onboot_guests(facts: ClusterFacts, name: str) -> tuple[int, ...]:
+def unsafe_onboot_guests(facts: Cluster, name: str) -> tuple[int, ...]:
     """Return the node's guests that must lose ``onboot`` before it has quorum on its own.
 
     A guest keeps the setting only if the cluster still assigns the guest to the node, and has no other instance. A
     guest that the cluster has deleted may have been restored under another VMID and with other MAC addresses.
     """
-    without_onboot = {file.vmid for file in _own_files(facts, name) if file.conf and not _has_onboot(file)}
+    configs = facts.node(name).own_configs.or_else({})
+    without_onboot = {vmid for vmid, conf in configs.items() if conf and not is_onboot(dict(conf.options))}
     vmids = guests_on(guest_list_of(facts, name).or_else({}), name).keys() - without_onboot
     return tuple(sorted(vmids - _exclusive_guests(facts, name)))
 
 
-def _has_onboot(file: ConfigFile) -> bool:
-    return is_onboot(dict(file.conf.options if file.conf else ()))
-
-
-def _exclusive_guests(facts: ClusterFacts, name: str) -> set[int]:
+def _exclusive_guests(facts: Cluster, name: str) -> set[int]:
     """Return the guests that are known to exist only on the node *name*."""
-    outside = hosts_outside_cluster(facts)
-    members = (member for member in quorate_nodes(facts) if member.name != name and member.name not in outside)
-    owned = next((member.guests_owned.value for member in members if member.guests_owned.or_none), None)
+    outside = facts.outside_hosts
+    members = (member for member in facts.quorate_nodes if member.name != name and member.name not in outside)
+    owned = next((member.known_guests.value for member in members if member.known_guests.is_read), None)
     if owned is None or compare_with_config(facts).doubts or standby.unread_standbys(facts):
         return set()
-    assigned = {guest.vmid for guest in owned.guests if guest.node == facts.node(name).pve_name}
-    readable = {file.vmid for file in _own_files(facts, name) if file.conf}
+    assigned = {guest.vmid for guest in owned if guest.node == facts.node(name).pve_name}
+    readable = {vmid for vmid, conf in facts.node(name).own_configs.or_else({}).items() if conf}
     return (assigned & readable) - other_instances(facts, name).keys()
 
 

@@ -16,7 +16,6 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import VIA_LOCAL
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.features.membership.candidates import founder_first, select_candidates, with_default_link
@@ -25,7 +24,7 @@ from pvefleet.features.membership.join import JoinCluster, Transport
 from pvefleet.features.membership.preflight_command import require_cluster, run_connectivity_test
 from pvefleet.features.membership.remove import RemoveNode
 from pvefleet.features.membership.reset import ResetNode
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.standing import cluster_conf, nodes_of_unknown_standing, without_unjoined_nodes
 
 
@@ -79,7 +78,7 @@ def join(
     return ProcedureWithFacts(procedure, replace(polled, facts=facts))
 
 
-def _no_cluster_error(fleet: Fleet, facts: ClusterFacts) -> Refused:
+def _no_cluster_error(fleet: Fleet, facts: Cluster) -> Refused:
     """Return the error for when no member was found. The cluster is known not to exist only if all nodes responded."""
     unread = ", ".join(nodes_of_unknown_standing(facts))
     if unread:
@@ -109,7 +108,7 @@ def _login_key_on_node(entry: NodeEntry) -> str:
         return ""
 
 
-def _login_key_on_workstation(entry: NodeEntry, facts: ClusterFacts) -> str:
+def _login_key_on_workstation(entry: NodeEntry, facts: Cluster) -> str:
     """Return the public key that pvefleet logs in with from a workstation; empty if it cannot be determined."""
     from pvefleet.transport.ssh.identity import agent_keys, public_key_of
     from pvefleet.transport.ssh.user_keys import offered_public_keys
@@ -182,7 +181,7 @@ def _require_known_targets(fleet: Fleet) -> None:
     if not unlisted:
         return
     facts = fleet.facts()
-    members = {peer.name for peer in membership(facts).peers}
+    members = {peer.name for peer in facts.membership.peers}
     listings = [node.folders.value for node in facts.responding_nodes if node.folders and node.folders.or_none]
     directories = {name for listing in listings for name in listing}
     for name in unlisted:

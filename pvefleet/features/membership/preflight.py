@@ -27,7 +27,6 @@ from pvefleet.core.findings.preflight import (
     NO_SUCH_CLUSTER,
     NODELIST_BEING_CHANGED,
 )
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.facts.quorum.preflight import PREFLIGHT
@@ -37,14 +36,14 @@ from pvefleet.features.membership import preflight_network, preflight_node
 from pvefleet.features.membership.former_guests import former_guest_findings
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
 from pvefleet.model import cluster_health
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.links import link_findings, link_rows
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.reinstalled import reinstalled_nodes
 from pvefleet.model.nodes.separated import separated_nodes
 from pvefleet.model.nodes.standing import (
     Standing,
     cluster_conf,
-    node_standing,
     nodes_of_unknown_standing,
     restrict_to_nodelist,
 )
@@ -53,7 +52,7 @@ from pvefleet.model.quorum.qdevice import configured_qdevice_votes
 
 
 def preflight_findings(
-    facts: ClusterFacts,
+    facts: Cluster,
     *,
     joiners: Sequence[Candidate],
     pairs: Pairs | None = None,
@@ -77,7 +76,7 @@ def preflight_findings(
         return
     pending = []
     for joiner in joiners:
-        state = node_standing(facts, joiner.name)
+        state = facts.standing_of(joiner.name)
         if state is Standing.MEMBER:
             yield ALREADY_A_MEMBER.finding(joiner.name, f"{joiner.name} is already a member of cluster {facts.cluster}")
         elif state is Standing.AWAY:
@@ -89,7 +88,7 @@ def preflight_findings(
     if not pending:
         return
     # The join first removes stale nodelist entries, so check everything else against the resulting nodelist.
-    listed = [joiner.name for joiner in pending if node_standing(facts, joiner.name) is Standing.HALF_JOINED]
+    listed = [joiner.name for joiner in pending if facts.standing_of(joiner.name) is Standing.HALF_JOINED]
     yield from (_stale_entry_finding(facts, name) for name in listed)
     facts = without_nodelist_entries(facts, listed)
     record = cluster_conf(facts) or record
@@ -104,7 +103,7 @@ def preflight_findings(
         yield from preflight_network.network_findings(facts, pairs, [joiner.name for joiner in pending])
 
 
-def _stale_entry_finding(facts: ClusterFacts, name: str) -> Finding:
+def _stale_entry_finding(facts: Cluster, name: str) -> Finding:
     """Return the finding for a node that is in the nodelist but has no cluster configuration."""
     is_separated = name in separated_nodes(facts)
     if not is_separated and name not in reinstalled_nodes(facts):
@@ -122,14 +121,14 @@ def _stale_entry_finding(facts: ClusterFacts, name: str) -> Finding:
 
 
 def _cluster_findings(
-    cluster_facts: ClusterFacts, conf: CorosyncConf, joiners: Sequence[Candidate], returning: Sequence[Candidate]
+    cluster_facts: Cluster, conf: CorosyncConf, joiners: Sequence[Candidate], returning: Sequence[Candidate]
 ) -> Iterator[Finding]:
     """Yield why the cluster cannot accept *joiners*: it is incomplete, would lose quorum, or is being changed.
 
     *cluster_facts* holds the facts of the cluster's nodes only. The votes of the returning nodes in *returning* are
     counted.
     """
-    main = membership(cluster_facts).main
+    main = cluster_facts.membership.main
     if main is None or not main.quorate:
         problem = "is not quorate" if main else "may not be quorate: no member reported its quorum status"
         yield CLUSTER_WITHOUT_QUORUM.finding(cluster_facts.cluster, f"cluster {cluster_facts.cluster} {problem}")
@@ -154,7 +153,7 @@ def _cluster_findings(
         joiner_names = ",".join(joiner.name for joiner in joiners)
         yield CLUSTER_HAS_QDEVICE.finding(cluster_facts.cluster, message, nodes=joiner_names)
     yield from _quorum_findings(cluster_facts, conf, joiners, returning)
-    peers = membership(cluster_facts)
+    peers = cluster_facts.membership
     for down in link_findings(peers, link_rows(cluster_facts, peers)):
         # A join needs only the newcomer's links, so this is not a risk that the operator must accept.
         yield MEMBERS_LINK_DOWN.finding(down.subject, down.message, down.evidence)
@@ -167,10 +166,10 @@ def _cluster_findings(
 
 
 def _quorum_findings(
-    cluster_facts: ClusterFacts, conf: CorosyncConf, joiners: Sequence[Candidate], returning: Sequence[Candidate]
+    cluster_facts: Cluster, conf: CorosyncConf, joiners: Sequence[Candidate], returning: Sequence[Candidate]
 ) -> Iterator[Finding]:
     """Yield a finding if the members lack quorum between the nodelist change and the newcomer coming online."""
-    main = membership(cluster_facts).main
+    main = cluster_facts.membership.main
     view = next(
         (node.quorum.or_none for node in cluster_facts.responding_nodes if main and node.name in main.viewers), None
     )
@@ -191,16 +190,16 @@ def _quorum_findings(
         present, expected = present + joiner.votes, expected + joiner.votes
 
 
-def _authkey_findings(cluster_facts: ClusterFacts) -> Iterator[Finding]:
+def _authkey_findings(cluster_facts: Cluster) -> Iterator[Finding]:
     read = {node.name: node[PREFLIGHT].authkey for node in cluster_facts.responding_nodes if node.has(PREFLIGHT)}
     keys = {name: seen.or_none or "none" for name, seen in read.items() if seen.kind is not ProblemKind.TIMED_OUT}
     yield from authkey_findings(cluster_facts.cluster, keys)
 
 
 def _joiner_findings(
-    facts: ClusterFacts,
+    facts: Cluster,
     joiners: Sequence[Candidate],
-    member_facts: Sequence[NodeFacts],
+    member_facts: Sequence[ClusterNode],
     links: dict[int, dict[str, str]],
 ) -> Iterator[Finding]:
     """Yield the findings for each of *joiners*, treating the joiners before it as members."""
@@ -214,7 +213,7 @@ def _joiner_findings(
                 links[link][joiner.name] = address
 
 
-def create_findings(facts: ClusterFacts, *, founder: Candidate, joiners: Sequence[Candidate] = ()) -> Iterator[Finding]:
+def create_findings(facts: Cluster, *, founder: Candidate, joiners: Sequence[Candidate] = ()) -> Iterator[Finding]:
     """Yield the findings for creating a cluster on *founder*. The node may have guests, because it keeps them.
 
     *joiners* are the nodes that will join afterwards. They are checked separately.
@@ -232,7 +231,7 @@ def create_findings(facts: ClusterFacts, *, founder: Candidate, joiners: Sequenc
     yield from preflight_node.candidate_findings(facts, founder, may_have_guests=True)
 
 
-def new_cluster_findings(facts: ClusterFacts, *, candidates: Sequence[Candidate], pairs: Pairs) -> Iterator[Finding]:
+def new_cluster_findings(facts: Cluster, *, candidates: Sequence[Candidate], pairs: Pairs) -> Iterator[Finding]:
     """Yield the findings for forming a cluster from standalone *candidates*. The first of them is the founder."""
     founder, *joiners = candidates
     if not nodes_of_unknown_standing(facts):
@@ -246,7 +245,7 @@ def new_cluster_findings(facts: ClusterFacts, *, candidates: Sequence[Candidate]
     yield from preflight_network.network_findings(facts, pairs, [joiner.name for joiner in joiners])
 
 
-def without_nodelist_entries(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
+def without_nodelist_entries(facts: Cluster, names: Collection[str]) -> Cluster:
     """Return *facts* as they will be once the nodes *names* are removed from the nodelist, with quorum recalculated."""
     record = cluster_conf(facts)
     if record is None or not names:

@@ -9,7 +9,6 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import node_key
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.report import SuiteTest
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
@@ -19,16 +18,15 @@ from pvefleet.features.membership.connectivity import select_participants, suppl
 from pvefleet.features.membership.former_guests import DISK_SECTIONS
 from pvefleet.features.membership.preflight_records import Candidate, Pairs, PreflightReport
 from pvefleet.features.membership.preflight_report import preflight_report
-from pvefleet.model.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_nodelist
 
 
 def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -> PreflightReport:
     """Return the pre-check report for joining the targets to their cluster; without ``-H``, for all non-members."""
     require_cluster(fleet, to)
     facts = fleet.facts(PREFLIGHT, HA, TRANSFER_NETWORKS, *DISK_SECTIONS)
-    selected = [
-        entry for entry in fleet.targets if fleet.named or node_standing(facts, entry.name) is not Standing.MEMBER
-    ]
+    selected = [entry for entry in fleet.targets if fleet.named or facts.standing_of(entry.name) is not Standing.MEMBER]
     if not fleet.named and cluster_conf(facts) is None:
         selected = founder_first(facts, selected)
     chosen = with_default_link(facts, select_candidates(selected, addresses))
@@ -57,7 +55,7 @@ def require_cluster(fleet: Fleet, to: str) -> None:
     )
 
 
-def run_connectivity_test(fleet: Fleet, facts: ClusterFacts, chosen: Sequence[Candidate]) -> Pairs:
+def run_connectivity_test(fleet: Fleet, facts: Cluster, chosen: Sequence[Candidate]) -> Pairs:
     """Run the connectivity test between the members and *chosen*. *facts* must include PREFLIGHT."""
     test_nodes = select_participants(facts, chosen)
     if len(test_nodes) < 2:

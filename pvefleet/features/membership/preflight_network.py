@@ -21,9 +21,9 @@ from pvefleet.core.findings.preflight import (
     SSH_KEYS_NOT_EXCHANGED,
     SSH_PORT_CLOSED,
 )
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.membership.preflight_records import SLOW_LINK_MS, Pair, Pairs, Path
+from pvefleet.model.cluster import Cluster
 
 NodePair = tuple[str, str]
 """A source node and a target node."""
@@ -73,7 +73,7 @@ def group_faults(
         yield NetworkFault("-".join(route), f"from {route[0]} to {route[1]}", (route,))
 
 
-def network_findings(facts: ClusterFacts, pairs: Pairs, joiners: Sequence[str]) -> Iterator[Finding]:
+def network_findings(facts: Cluster, pairs: Pairs, joiners: Sequence[str]) -> Iterator[Finding]:
     """Yield the connectivity problems between the joining nodes, *joiners*, and all other nodes.
 
     Results between existing members are used only to locate a fault.
@@ -99,7 +99,7 @@ def network_findings(facts: ClusterFacts, pairs: Pairs, joiners: Sequence[str]) 
 
 
 def _port_findings(
-    kind: Kind, port: int, facts: ClusterFacts, results: Sequence[tuple[Pair, bool | None]], joiners: Collection[str]
+    kind: Kind, port: int, facts: Cluster, results: Sequence[tuple[Pair, bool | None]], joiners: Collection[str]
 ) -> Iterator[Finding]:
     """Yield a finding for each node that refuses connections on *port*, or a single finding if all nodes do."""
     tried: dict[str, list[str]] = defaultdict(list)
@@ -188,7 +188,7 @@ def _link_findings(
     )
 
 
-def _hostname_findings(facts: ClusterFacts, pairs: Pairs, joiners: Collection[str]) -> Iterator[Finding]:
+def _hostname_findings(facts: Cluster, pairs: Pairs, joiners: Collection[str]) -> Iterator[Finding]:
     """Yield a finding for each hostname that does not resolve to one of its node's own addresses on all nodes."""
     wrong: dict[str, list[str]] = defaultdict(list)
     nodes = {node.name: node for node in facts.responding_nodes if node[PREFLIGHT].interfaces.or_none}

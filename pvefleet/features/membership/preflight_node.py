@@ -28,17 +28,18 @@ from pvefleet.core.findings.preflight import (
 from pvefleet.core.formatting import count
 from pvefleet.core.storage.types import local_location
 from pvefleet.core.versions import node_with_oldest_version
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.quorum.preflight import PREFLIGHT, PreflightFacts
 from pvefleet.facts.storage.implied import IMPLIED
 from pvefleet.features.membership.former_guests import former_guest_findings, overwritten_data_findings
 from pvefleet.features.membership.preflight_records import Candidate
 from pvefleet.features.membership.separated_guests import rejoin_steps
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import in_no_cluster
 from pvefleet.model.network.addresses import find_own_address, own_addresses, parse_address
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.separated import has_kept_cluster_files
-from pvefleet.model.nodes.standing import Standing, node_standing
+from pvefleet.model.nodes.standing import Standing
 
 Links = Mapping[int, Mapping[str, str]]
 """Link addresses, by link number and then by node."""
@@ -47,9 +48,7 @@ MIN_FREE_BYTES = 256 * 2**20
 """Required free disk space. The pmxcfs database can reach 128 MiB, and a join keeps a backup of the old one."""
 
 
-def candidate_findings(
-    facts: ClusterFacts, candidate: Candidate, *, may_have_guests: bool = False
-) -> Iterator[Finding]:
+def candidate_findings(facts: Cluster, candidate: Candidate, *, may_have_guests: bool = False) -> Iterator[Finding]:
     """Yield the findings for *candidate* that do not depend on the cluster that it joins.
 
     Set *may_have_guests* for a founder or a returning member, both of which keep their guests.
@@ -87,7 +86,7 @@ def candidate_findings(
 
 
 def compatibility_findings(
-    facts: ClusterFacts, joiner: Candidate, members: Sequence[NodeFacts], links: Links
+    facts: Cluster, joiner: Candidate, members: Sequence[ClusterNode], links: Links
 ) -> Iterator[Finding]:
     """Compare *joiner* with *members*: yield link problems, differences, and settings that it would lose."""
     node = facts.node(joiner.name)
@@ -105,15 +104,15 @@ def compatibility_findings(
     yield from _bridge_findings(node, node[PREFLIGHT], readable_members)
 
 
-def _required_facts(node: NodeFacts, preflight: PreflightFacts) -> tuple[Seen[Any], ...]:
+def _required_facts(node: ClusterNode, preflight: PreflightFacts) -> tuple[Seen[Any], ...]:
     """Return the facts that the pre-checks require. A missing authkey is a valid result, not a read failure."""
-    basics = (node.machine, node.version, node.pmxcfs, node.guests_owned)
+    basics = (node.machine, node.version, node.pmxcfs, node.known_guests)
     keys = () if preflight.authkey.kind is ProblemKind.ABSENT else (preflight.authkey,)
     return (*basics, preflight.names, preflight.interfaces, preflight.files, preflight.keys, preflight.storages, *keys)
 
 
-def _leftover_findings(facts: ClusterFacts, node: NodeFacts, preflight: PreflightFacts) -> Iterator[Finding]:
-    state = node_standing(facts, node.name)
+def _leftover_findings(facts: Cluster, node: ClusterNode, preflight: PreflightFacts) -> Iterator[Finding]:
+    state = facts.standing_of(node.name)
     leftovers = []
     if state is Standing.REMOVED:
         leftovers.append(f"corosync.conf of cluster {facts.cluster}, whose nodelist does not include {node.name}")
@@ -124,20 +123,20 @@ def _leftover_findings(facts: ClusterFacts, node: NodeFacts, preflight: Prefligh
         yield CLUSTER_LEFTOVERS.finding(node.name, f"{node.name} has leftover cluster configuration", leftovers)
 
 
-def own_guest_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+def own_guest_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding if the joining *node* has guest configurations, including copies from a former cluster."""
-    guests = node.guests_owned.value.guests if node.guests_owned.or_none else ()
+    guests = node.known_guests.or_else(())
     if guests:
         evidence = [f"{guest.vmid} ({guest.type}), /etc/pve/nodes/{guest.node}" for guest in guests]
         message = f"{node.name} has {count(len(guests), 'guest configuration')}, which a join would delete"
         has_copies = has_kept_cluster_files(facts, node) or any(guest.node != node.pve_name for guest in guests)
         fix = tuple(rejoin_steps(facts, node)) if has_copies and in_no_cluster(node) else ()
-        if node_standing(facts, node.name) is Standing.REMOVED:
+        if facts.standing_of(node.name) is Standing.REMOVED:
             fix = (DO_NOT_DESTROY, *CLUSTER_LEFTOVERS.fix)
         yield JOINING_NODE_HAS_GUESTS.finding(node.name, message, evidence, fix=fix)
 
 
-def _hostname_findings(node: NodeFacts, preflight: PreflightFacts) -> Iterator[Finding]:
+def _hostname_findings(node: ClusterNode, preflight: PreflightFacts) -> Iterator[Finding]:
     if not preflight.names.is_read or not preflight.interfaces.is_read:
         return
     hostname = preflight.names.value[0]
@@ -149,7 +148,7 @@ def _hostname_findings(node: NodeFacts, preflight: PreflightFacts) -> Iterator[F
         )
 
 
-def _address_findings(candidate: Candidate, node: NodeFacts, preflight: PreflightFacts) -> Iterator[Finding]:
+def _address_findings(candidate: Candidate, node: ClusterNode, preflight: PreflightFacts) -> Iterator[Finding]:
     if not candidate.links:
         message = f"no corosync link address is known for {candidate.name}"
         yield LINK_ADDRESS_INVALID.finding(candidate.name, message, node=candidate.name)
@@ -167,7 +166,7 @@ def _address_findings(candidate: Candidate, node: NodeFacts, preflight: Prefligh
             )
 
 
-def _link_findings(node: NodeFacts, joiner: Candidate, links: Links) -> Iterator[Finding]:
+def _link_findings(node: ClusterNode, joiner: Candidate, links: Links) -> Iterator[Finding]:
     given = dict(joiner.links)
 
     def wrong(link: int, message: str) -> Finding:
@@ -185,7 +184,7 @@ def _link_findings(node: NodeFacts, joiner: Candidate, links: Links) -> Iterator
             yield wrong(link, f"address {text} is already used by {owner} on corosync link {owner_link}")
 
 
-def _pve_version_findings(node: NodeFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
+def _pve_version_findings(node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
     by_name = {member.name: member.version.value.version for member in members if member.version.or_none}
     own_version, member_versions = node.version.value.version if node.version.or_none else None, set(by_name.values())
     if own_version is None or not member_versions or member_versions == {own_version}:
@@ -199,7 +198,7 @@ def _pve_version_findings(node: NodeFacts, members: Sequence[NodeFacts]) -> Iter
 
 
 def _corosync_version_findings(
-    node: NodeFacts, preflight: PreflightFacts, members: Sequence[NodeFacts]
+    node: ClusterNode, preflight: PreflightFacts, members: Sequence[ClusterNode]
 ) -> Iterator[Finding]:
     versions = {member.name: member[PREFLIGHT].corosync_version.or_none for member in members if member.has(PREFLIGHT)}
     by_name, own_version = (
@@ -213,7 +212,7 @@ def _corosync_version_findings(
         yield COROSYNC_VERSION_MISMATCH.finding(node.name, message, evidence, node=older)
 
 
-def _clock_findings(facts: ClusterFacts, node: NodeFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
+def _clock_findings(facts: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
     """Yield a finding if clocks differ. Each offset was measured in its own round trip, so the uncertainties add up."""
     own_clock = node.machine.or_none
     offsets = [
@@ -231,7 +230,7 @@ def _clock_findings(facts: ClusterFacts, node: NodeFacts, members: Sequence[Node
 
 
 def _replaced_config_findings(
-    node: NodeFacts, preflight: PreflightFacts, members: Sequence[NodeFacts]
+    node: ClusterNode, preflight: PreflightFacts, members: Sequence[ClusterNode]
 ) -> Iterator[Finding]:
     lost = [f"/etc/pve/{name}" for name in preflight.files.value.configured] if preflight.files.or_none else []
     cluster_storages = {storage.id: storage for storage in _cluster_storages(members)}
@@ -267,7 +266,9 @@ def _storage_definition(storage: Storage) -> dict[str, object]:
     return {key: value for key, value in storage.options if key != "nodes"} | normalized
 
 
-def _storage_findings(node: NodeFacts, preflight: PreflightFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
+def _storage_findings(
+    node: ClusterNode, preflight: PreflightFacts, members: Sequence[ClusterNode]
+) -> Iterator[Finding]:
     """Yield the cluster's local storages that *node* lacks, except disabled ones and those restricted to others."""
     if not preflight.storages.is_read:
         return
@@ -293,7 +294,7 @@ def _storage_findings(node: NodeFacts, preflight: PreflightFacts, members: Seque
             )
 
 
-def _bridge_findings(node: NodeFacts, preflight: PreflightFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
+def _bridge_findings(node: ClusterNode, preflight: PreflightFacts, members: Sequence[ClusterNode]) -> Iterator[Finding]:
     if not preflight.interfaces.is_read:
         return
     member_bridges = [_bridge_names(member[PREFLIGHT]) for member in members if member[PREFLIGHT].interfaces.or_none]
@@ -307,7 +308,7 @@ def _bridge_names(preflight: PreflightFacts) -> set[str]:
     return {interface.name for interface in preflight.interfaces.value if interface.kind == "bridge"}
 
 
-def _cluster_storages(members: Sequence[NodeFacts]) -> tuple[Storage, ...]:
+def _cluster_storages(members: Sequence[ClusterNode]) -> tuple[Storage, ...]:
     copies = (member[PREFLIGHT].storages.or_none for member in members if member.has(PREFLIGHT))
     return next((copy for copy in copies if copy is not None), ())
 

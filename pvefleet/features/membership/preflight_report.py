@@ -8,19 +8,20 @@ from dataclasses import replace
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.preflight import ACCEPTANCE_TEST_FAILS
 from pvefleet.core.report import LinkAddress, SuiteOutcome, SuiteTest
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.features.membership import join_checks as joining
 from pvefleet.features.membership import preflight, preflight_network
 from pvefleet.features.membership.preflight_records import Candidate, Pairs, PreflightReport, PreflightRow
 from pvefleet.features.reporting.fields import common_fields
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.identity import identity_findings
 from pvefleet.model.nodes.ssh_trust import host_key_findings
-from pvefleet.model.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_nodelist
 
 
 def preflight_report(
-    facts: ClusterFacts, candidates: Sequence[Candidate], pairs: Pairs, suite: Sequence[SuiteTest] = ()
+    facts: Cluster, candidates: Sequence[Candidate], pairs: Pairs, suite: Sequence[SuiteTest] = ()
 ) -> PreflightReport:
     """Build the report. *facts* cover all of the cluster's nodes in hosts.toml, with PREFLIGHT and HA."""
     record = cluster_conf(facts)
@@ -54,7 +55,7 @@ def preflight_report(
     )
 
 
-def _suite_findings(facts: ClusterFacts, suite: Sequence[SuiteTest]) -> Iterator[Finding]:
+def _suite_findings(facts: Cluster, suite: Sequence[SuiteTest]) -> Iterator[Finding]:
     for test in suite:
         if test.outcome is SuiteOutcome.FAILED:
             where = test.node or f"cluster {facts.cluster}"
@@ -63,11 +64,11 @@ def _suite_findings(facts: ClusterFacts, suite: Sequence[SuiteTest]) -> Iterator
 
 
 def _row(
-    facts: ClusterFacts, node: NodeFacts, chosen: Mapping[str, tuple[tuple[int, str], ...]], record: ConfFile | None
+    facts: Cluster, node: ClusterNode, chosen: Mapping[str, tuple[tuple[int, str], ...]], record: ConfFile | None
 ) -> PreflightRow:
-    state = node_standing(facts, node.name)
+    state = facts.standing_of(node.name)
     listed = {entry.name: entry.addresses for entry in record.conf.nodes} if record else {}
-    owned, machine = node.guests_owned.or_none, node.machine.or_none
+    owned, machine = node.known_guests.or_none, node.machine.or_none
     return PreflightRow(
         name=node.name,
         standing=state,
@@ -77,5 +78,5 @@ def _row(
         addresses=tuple(
             LinkAddress(link, address) for link, address in listed.get(node.pve_name, chosen.get(node.name, ()))
         ),
-        guests=None if owned is None or state is Standing.MEMBER else len(owned.guests),
+        guests=None if owned is None or state is Standing.MEMBER else len(owned),
     )

@@ -24,7 +24,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume, Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.qnetd import KEY_TRANSFER_FILE, QNETD
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
@@ -37,6 +36,7 @@ from pvefleet.features.membership.qdevice_steps import (
     setup_precheck_commands,
     setup_qdevice_step,
 )
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum.timers import cluster_timers
 from pvefleet.model.runs.detached_tasks import is_not_running, not_failed
 from pvefleet.model.verdict import Check
@@ -94,7 +94,7 @@ class _QdeviceChange(Procedure[QdevicePremise]):
     def special_hosts(self) -> SpecialHosts:
         return SpecialHosts(qnetd_address=self.qnetd)
 
-    def premise(self, facts: ClusterFacts) -> QdevicePremise:
+    def premise(self, facts: Cluster) -> QdevicePremise:
         """Return the cluster's nodes, a node that can log in to the QNetd server, and the missing packages."""
         nodes, timers = qnetd_checks.cluster_node_names(facts), cluster_timers(facts)
         if not nodes or timers is None:
@@ -138,7 +138,7 @@ class SetUpQdevice(_QdeviceChange):
                 TaskCall("-H NODE cluster.join --redo-qdevice"),
             )
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the setup, and the leftovers that are removed first."""
         yield from qnetd_checks.setup_findings(facts, install=self.install)
         yield from qnetd_checks.leftover_findings(facts)
@@ -196,7 +196,7 @@ class RemoveQdevice(_QdeviceChange):
     def nothing_to_do_reason(self) -> str:
         return "the cluster has no QDevice and no leftover QDevice configuration"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from qnetd_checks.offline_node_findings(facts)
         yield from qnetd_checks.leftover_findings(facts)
         if self.purge_host:

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from pvefleet.core.findings.architecture import EVEN_VOTES, QDEVICE_VOTES_MISMATCH, TWO_NODES_WITHOUT_QDEVICE
 from pvefleet.core.findings.config import CONF_FAILS_RESTART
 from pvefleet.core.report import ClusterReport, QdeviceRow
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.qnetd import QnetdFacts
 from pvefleet.features.membership import qnetd_checks
 from pvefleet.features.reporting.fields import common_fields
 from pvefleet.features.status.design_checks import architecture_findings
 from pvefleet.features.status.reports import status_findings
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.quorum.qdevice import qdevice_row
 
 
@@ -73,9 +73,9 @@ _ARCHITECTURE_CODES = frozenset({TWO_NODES_WITHOUT_QDEVICE, EVEN_VOTES, QDEVICE_
 """The architecture findings that concern a QDevice."""
 
 
-def qdevice_report(facts: ClusterFacts) -> QdeviceReport:
+def qdevice_report(facts: Cluster) -> QdeviceReport:
     """Build the QDevice report from what the nodes and the QNetd server report."""
-    cluster_membership = membership(facts)
+    cluster_membership = facts.membership
     row = qdevice_row(facts, cluster_membership)
     findings = [
         *(
@@ -102,7 +102,7 @@ def qdevice_report(facts: ClusterFacts) -> QdeviceReport:
     )
 
 
-def _node_row(node: NodeFacts, qnetd_facts: QnetdFacts | None) -> QdeviceNodeRow:
+def _node_row(node: ClusterNode, qnetd_facts: QnetdFacts | None) -> QdeviceNodeRow:
     device, side = node.qdevice, qnetd_facts.side(node.name) if qnetd_facts else None
     state = (
         device.value.state if device and device.or_none else device.problem.message if device and device.problem else ""

@@ -22,12 +22,10 @@ from pvefleet.core.findings.qdevice import (
     QNETD_UNREACHABLE,
     QNETD_USED_BY_OTHERS,
 )
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.qnetd import QnetdFacts, QnetdServer, QnetdSide
 from pvefleet.features.membership.removal import is_qdevice_removed
-from pvefleet.model.membership import newest_corosync_conf
-from pvefleet.model.names import node_names
-from pvefleet.model.nodes.standing import Standing, cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_nodelist
 from pvefleet.model.quorum.qdevice import is_qdevice_voting
 from pvefleet.model.runs.detached_tasks import is_not_running, task_on
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
@@ -45,27 +43,27 @@ def parse_qnetd_address(text: str) -> str:
         raise UsageError(f"{text!r} is not a valid IP address", hint=hint) from error
 
 
-def configured_qnetd_host(facts: ClusterFacts) -> str:
+def configured_qnetd_host(facts: Cluster) -> str:
     """Return the address of the QNetd server in corosync.conf; empty without a QDevice.
 
     A node that collects its own facts has no hosts.toml, so the cluster cannot be identified by its name in that file.
     """
-    record = newest_corosync_conf(facts) if facts.here else cluster_conf(facts)
+    record = facts.corosync_conf if facts.here else cluster_conf(facts)
     device = record.conf.qdevice if record else None
     return (device.host or "") if device else ""
 
 
-def cluster_node_names(facts: ClusterFacts) -> tuple[str, ...]:
+def cluster_node_names(facts: Cluster) -> tuple[str, ...]:
     """Return the names of the cluster's nodes as they appear in hosts.toml."""
     return tuple(node.name for node in restrict_to_nodelist(facts).nodes)
 
 
-def qdevice_works(facts: ClusterFacts, *, address: str) -> bool:
+def qdevice_works(facts: Cluster, *, address: str) -> bool:
     """Return whether the QDevice uses the server at *address*, and is connected and voting on every node."""
     return configured_qnetd_host(facts) == address and is_qdevice_voting(restrict_to_nodelist(facts)).met
 
 
-def setup_findings(facts: ClusterFacts, *, install: bool) -> Iterator[Finding]:
+def setup_findings(facts: Cluster, *, install: bool) -> Iterator[Finding]:
     """Yield the findings for setting up a QDevice; none if it already works. *facts* must include QNETD."""
     qnetd_facts = facts.qnetd or _NO_FACTS
     if qdevice_works(facts, address=qnetd_facts.address):
@@ -104,14 +102,14 @@ def host_findings(qnetd_facts: QnetdFacts, nodes: Sequence[str]) -> Iterator[Fin
     yield from _server_findings(qnetd_facts, _node_states(qnetd_facts, nodes), install=True)
 
 
-def offline_node_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def offline_node_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node in the nodelist that is not currently a member."""
     for name in cluster_node_names(facts):
-        if node_standing(facts, name) is not Standing.MEMBER:
+        if facts.standing_of(name) is not Standing.MEMBER:
             yield OFFLINE_NODE_BLOCKS_QDEVICE.finding(name, f"{name} is offline, but QDevice changes need all nodes")
 
 
-def foreign_client_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def foreign_client_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding if the QNetd server has clients that use this cluster's name but are not its nodes."""
     clients = _foreign_clients(facts)
     if facts.qnetd and clients:
@@ -122,7 +120,7 @@ def foreign_client_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield QNETD_HAS_UNKNOWN_CLIENT.finding(facts.qnetd.address, message, clients)
 
 
-def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def leftover_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node with QDevice leftovers, if the cluster has no QDevice."""
     if configured_qnetd_host(facts):
         return
@@ -133,7 +131,7 @@ def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
             )
 
 
-def purge_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def purge_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the blockers for uninstalling corosync-qnetd from the server."""
     qnetd_facts = facts.qnetd or _NO_FACTS
     if qnetd_facts.server is None:
@@ -145,21 +143,21 @@ def purge_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield QNETD_USED_BY_OTHERS.finding(qnetd_facts.address, message)
 
 
-def choose_login_node(facts: ClusterFacts) -> str:
+def choose_login_node(facts: Cluster) -> str:
     """Return the first cluster node that can log in to the QNetd server, or else the first cluster node."""
     nodes = cluster_node_names(facts)
     with_login = (side.node for side in _node_states(facts.qnetd or _NO_FACTS, nodes) if side.server)
     return next(with_login, nodes[0] if nodes else "")
 
 
-def nodes_without_package(facts: ClusterFacts) -> tuple[str, ...]:
+def nodes_without_package(facts: Cluster) -> tuple[str, ...]:
     """Return the cluster nodes on which corosync-qdevice is not installed."""
     return tuple(
         side.node for side in _node_states(facts.qnetd or _NO_FACTS, cluster_node_names(facts)) if not side.installed
     )
 
 
-def qnetd_is_running(facts: ClusterFacts) -> Verdict:
+def qnetd_is_running(facts: Cluster) -> Verdict:
     """Check that corosync-qnetd is running on the server."""
     qnetd_facts = facts.qnetd or _NO_FACTS
     return (
@@ -169,7 +167,7 @@ def qnetd_is_running(facts: ClusterFacts) -> Verdict:
     )
 
 
-def packages_are_ready(facts: ClusterFacts, *, nodes: Sequence[str]) -> Verdict:
+def packages_are_ready(facts: Cluster, *, nodes: Sequence[str]) -> Verdict:
     """Check that all *nodes* have corosync-qdevice and can reach the server, and that corosync-qnetd is running."""
     qnetd_facts = facts.qnetd or _NO_FACTS
     for node in nodes:
@@ -183,7 +181,7 @@ def packages_are_ready(facts: ClusterFacts, *, nodes: Sequence[str]) -> Verdict:
     return qnetd_is_running(facts)
 
 
-def has_no_leftovers(facts: ClusterFacts, *, nodes: Sequence[str], through: str, task: str) -> Verdict:
+def has_no_leftovers(facts: Cluster, *, nodes: Sequence[str], through: str, task: str) -> Verdict:
     """Check that an earlier QDevice left nothing behind. A working QDevice or a running setup is not a leftover."""
     running = task_on(facts, node=through, task=task)
     if (running and running.running) or is_qdevice_voting(restrict_to_nodelist(facts)).met:
@@ -197,7 +195,7 @@ def has_no_leftovers(facts: ClusterFacts, *, nodes: Sequence[str], through: str,
     return is_qdevice_removed(facts, staying=nodes)
 
 
-def setup_has_not_failed(facts: ClusterFacts, *, through: str, task: str) -> Verdict:
+def setup_has_not_failed(facts: Cluster, *, through: str, task: str) -> Verdict:
     """Fail permanently if the setup task has ended without configuring a QDevice, because waiting cannot help."""
     record = cluster_conf(facts)
     unconfigured = record is not None and record.conf.qdevice is None
@@ -205,7 +203,7 @@ def setup_has_not_failed(facts: ClusterFacts, *, through: str, task: str) -> Ver
     return failed_permanently("pvecm qdevice setup ended without configuring a QDevice") if ended else MET
 
 
-def qnetd_is_unused(facts: ClusterFacts) -> Verdict:
+def qnetd_is_unused(facts: Cluster) -> Verdict:
     """Check that the QNetd server has no clients and has issued no certificates to other clusters."""
     qnetd_facts = facts.qnetd or _NO_FACTS
     if qnetd_facts.server is None:
@@ -216,7 +214,7 @@ def qnetd_is_unused(facts: ClusterFacts) -> Verdict:
     return unmet(f"QNetd server {qnetd_facts.address} is still used by {', '.join(others)}") if others else MET
 
 
-def qnetd_is_uninstalled(facts: ClusterFacts) -> Verdict:
+def qnetd_is_uninstalled(facts: Cluster) -> Verdict:
     """Check that corosync-qnetd is neither installed nor running on the server."""
     qnetd_facts = facts.qnetd or _NO_FACTS
     if qnetd_facts.server is None:
@@ -237,12 +235,12 @@ def _other_clusters(server: QnetdServer, own: str) -> tuple[str, ...]:
     return tuple(sorted({*(cluster.name for cluster in server.clusters), *server.signed} - {own}))
 
 
-def _foreign_clients(facts: ClusterFacts) -> tuple[str, ...]:
+def _foreign_clients(facts: Cluster) -> tuple[str, ...]:
     qnetd_facts, record = facts.qnetd or _NO_FACTS, cluster_conf(facts)
     if qnetd_facts.server is None or record is None:
         return ()
     running = {side.node for side in qnetd_facts.sides if side.runs}
-    names = node_names(facts)
+    names = facts.names
     own_ids = {node.nodeid for node in record.conf.nodes if names.in_inventory(node.name or "") in running}
     clients = [
         client for cluster in qnetd_facts.server.clusters if cluster.name == facts.cluster for client in cluster.clients
@@ -250,7 +248,7 @@ def _foreign_clients(facts: ClusterFacts) -> tuple[str, ...]:
     return tuple(f"node {client.nodeid} from {client.address}" for client in clients if client.nodeid not in own_ids)
 
 
-def _link_0_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _link_0_findings(facts: Cluster) -> Iterator[Finding]:
     record = cluster_conf(facts)
     for node in record.conf.nodes if record else ():
         if 0 not in dict(node.addresses):

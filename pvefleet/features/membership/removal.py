@@ -5,55 +5,54 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.model import cluster_health
-from pvefleet.model.guests.ownership import guests_on, reported_guests, reported_on
-from pvefleet.model.membership import in_no_cluster, is_in_nodelist, membership, newest_corosync_conf
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.ownership import guests_on, reported_guests
+from pvefleet.model.membership import in_no_cluster, is_in_nodelist
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.references import find_node_references, is_ssh_key_of
-from pvefleet.model.nodes.standing import Standing, node_standing
+from pvefleet.model.nodes.standing import Standing
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum.qdevice import algorithm_suits_node_count, configured_qdevice_votes
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 
-def restrict_to_nodes(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
+def restrict_to_nodes(facts: Cluster, names: Collection[str]) -> Cluster:
     """Return *facts* restricted to the nodes in *names*, so that cluster-wide checks apply only to them."""
     return replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
 
 
-def cluster_address(facts: ClusterFacts, name: str) -> str:
+def cluster_address(facts: Cluster, name: str) -> str:
     """Return the address at which other nodes reach a node: from pmxcfs, or else its first link. Empty if unknown."""
-    pve_name = node_names(facts).in_cluster(name)
+    pve_name = facts.names.in_cluster(name)
     for node in facts.responding_nodes:
         known = node.members.value.nodes if node.members.or_none else ()
         found = next((member.ip for member in known if member.name == pve_name and member.ip), None)
         if found:
             return found
-    peer = membership(facts).by_name(name)
+    peer = facts.membership.by_name(name)
     return peer.addresses[0][1] if peer else ""
 
 
-def is_node_quorate(node: NodeFacts) -> bool:
+def is_node_quorate(node: ClusterNode) -> bool:
     """Return whether the node reports itself as quorate."""
     return bool(node.quorum.or_none and node.quorum.value.quorate)
 
 
-def needs_shutdown(facts: ClusterFacts, leaving: Collection[str], *, dead: bool) -> bool:
+def needs_shutdown(facts: Cluster, leaving: Collection[str], *, dead: bool) -> bool:
     """Return whether a node in *leaving* is a member and must be shut down first. False if they are declared *dead*."""
-    return not dead and any(node_standing(facts, node) is Standing.MEMBER for node in leaving)
+    return not dead and any(facts.standing_of(node) is Standing.MEMBER for node in leaving)
 
 
-def expected_votes_for_removal(facts: ClusterFacts, leaving: Sequence[str], *, with_qdevice: bool) -> int:
+def expected_votes_for_removal(facts: Cluster, leaving: Sequence[str], *, with_qdevice: bool) -> int:
     """Return the expected votes that keep the remaining nodes quorate throughout, or 0 if no change is needed.
 
     The current expected votes are irrelevant, because each ``pvecm delnode`` ends with a reload that resets them to
     the sum of the nodelist. Each removal lowers that sum, so votes that suffice at the start also suffice at the end.
     *with_qdevice* says whether the QDevice is still configured during the removal.
     """
-    status, members, record = expected.main_quorum_status(facts), membership(facts), newest_corosync_conf(facts)
+    status, members, record = expected.main_quorum_status(facts), facts.membership, facts.corosync_conf
     if status is None or record is None:
         return 0
     staying = sum(member.votes for member in status.members if members.name_of(member.nodeid) not in leaving)
@@ -64,12 +63,12 @@ def expected_votes_for_removal(facts: ClusterFacts, leaving: Sequence[str], *, w
     return 0 if staying + cast >= configured // 2 + 1 else staying + cast
 
 
-def votes_after_each_removal(facts: ClusterFacts, leaving: Sequence[str], *, with_qdevice: bool) -> tuple[int, ...]:
+def votes_after_each_removal(facts: Cluster, leaving: Sequence[str], *, with_qdevice: bool) -> tuple[int, ...]:
     """Return the total votes now and after the removal of each node.
 
     They include the QDevice's if *with_qdevice* is set.
     """
-    record, members = newest_corosync_conf(facts), membership(facts)
+    record, members = facts.corosync_conf, facts.membership
     sums = [sum(peer.votes for peer in members.peers)]
     if with_qdevice and record is not None:
         sums[0] += configured_qdevice_votes(record.conf) or 0
@@ -79,32 +78,32 @@ def votes_after_each_removal(facts: ClusterFacts, leaving: Sequence[str], *, wit
     return tuple(sums)
 
 
-def has_no_guests(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
+def has_no_guests(facts: Cluster, *, node: str, pve_name: str) -> Verdict:
     """Check that the node owns no guest configuration and runs no guest."""
-    owned = guests_on(reported_guests(facts).value, node_names(facts).in_inventory(pve_name))
+    owned = guests_on(reported_guests(facts).value, facts.names.in_inventory(pve_name))
     if owned:
         return unmet(f"{node} still owns guests: {', '.join(map(str, owned))}")
     node_facts = facts.find_node(node)
-    running = node_facts[GUESTS].processes.or_none if node_facts else None
+    running = node_facts.guest_processes.or_none if node_facts else None
     vmids = sorted(running.with_process) if running else []
     return unmet(f"guests are still running on {node}: {', '.join(map(str, vmids))}") if vmids else MET
 
 
-def are_down_or_unconfigured(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
+def are_down_or_unconfigured(facts: Cluster, *, names: Collection[str]) -> Verdict:
     """Check that none of these nodes can act as a member: each is confirmed down or has no cluster configuration."""
     by_name = {node.name: node for node in facts.nodes}
     to_confirm = [name for name in names if not (by_name[name].responded and in_no_cluster(by_name[name]))]
     return expected.are_confirmed_down(facts, names=to_confirm)
 
 
-def is_down_or_removed(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_down_or_removed(facts: Cluster, *, node: str) -> Verdict:
     """Check that the node is confirmed down or has left the nodelist, after which no evidence is collected for it."""
     verdict = are_down_or_unconfigured(facts, names=(node,)) if is_in_nodelist(facts, node) else MET
     responded = any(node_facts.name == node and node_facts.responded for node_facts in facts.nodes)
     return unmet(f"{node} is still running") if responded and not verdict.met else verdict
 
 
-def is_removed_from_nodelist(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
+def is_removed_from_nodelist(facts: Cluster, *, pve_name: str, staying: Collection[str]) -> Verdict:
     """Check that no remaining node's corosync.conf lists the node.
 
     :func:`are_remaining_nodes_healthy` checks that the file is loaded.
@@ -116,7 +115,7 @@ def is_removed_from_nodelist(facts: ClusterFacts, *, pve_name: str, staying: Col
     return MET
 
 
-def are_remaining_nodes_healthy(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
+def are_remaining_nodes_healthy(facts: Cluster, *, staying: Collection[str]) -> Verdict:
     """Check that the remaining nodes are quorate, run the same configuration, and can write to /etc/pve."""
     verdict = expected.are_nodes_quorate(facts, names=tuple(staying))
     if verdict.met:
@@ -127,17 +126,17 @@ def are_remaining_nodes_healthy(facts: ClusterFacts, *, staying: Collection[str]
     return verdict
 
 
-def qdevice_to_remove(facts: ClusterFacts, leaving: Collection[str], *, leaving_node_runs: bool) -> str:
+def qdevice_to_remove(facts: Cluster, leaving: Collection[str], *, leaving_node_runs: bool) -> str:
     """Return the host of the QDevice if the QDevice must be removed too, otherwise an empty string.
 
     Proxmox VE removes a QDevice only while all nodes in the nodelist are online. If the departing node is not running,
     that is possible only after its removal. A QDevice that suits the number of remaining nodes can then stay, for
     example after an interrupted join.
     """
-    record = newest_corosync_conf(facts)
+    record = facts.corosync_conf
     if record is None or record.conf.qdevice is None:
         return ""
-    staying = [peer for peer in membership(facts).peers if peer.name not in leaving]
+    staying = [peer for peer in facts.membership.peers if peer.name not in leaving]
     return (
         record.conf.qdevice.host or ""
         if leaving_node_runs or not algorithm_suits_node_count(record.conf.qdevice, len(staying))
@@ -145,15 +144,15 @@ def qdevice_to_remove(facts: ClusterFacts, leaving: Collection[str], *, leaving_
     )
 
 
-def is_whole_cluster_online(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
+def is_whole_cluster_online(facts: Cluster, *, names: Collection[str]) -> Verdict:
     """Check that *names* covers the whole nodelist and that all of these nodes are quorate members."""
-    others = [peer.name for peer in membership(facts).peers if peer.name not in names]
+    others = [peer.name for peer in facts.membership.peers if peer.name not in names]
     if others:
         return unmet(f"Proxmox VE requires all nodes to be online for this step, but {others[0]} is offline")
     return cluster_health.all_nodes_are_members(restrict_to_nodes(facts, names))
 
 
-def is_qdevice_removed(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
+def is_qdevice_removed(facts: Cluster, *, staying: Collection[str]) -> Verdict:
     """Check that no remaining node has a QDevice in its corosync.conf."""
     for node in restrict_to_nodes(facts, staying).nodes:
         file = node.conf_running_file.value
@@ -162,7 +161,7 @@ def is_qdevice_removed(facts: ClusterFacts, *, staying: Collection[str]) -> Verd
     return MET
 
 
-def is_node_cleaned_up(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
+def is_node_cleaned_up(facts: Cluster, *, pve_name: str, staying: Collection[str]) -> Verdict:
     """Check that the node's SSH keys and directory are gone from /etc/pve. A directory that holds guests may stay."""
     searches = [
         node[MENTIONS].references.value
@@ -171,7 +170,7 @@ def is_node_cleaned_up(facts: ClusterFacts, *, pve_name: str, staying: Collectio
     ]
     if not searches:
         return unmet(f"could not search /etc/pve for references to {pve_name} on any remaining node")
-    if pve_name in searches[0].directories and not reported_on(facts, node_names(facts).in_inventory(pve_name)):
+    if pve_name in searches[0].directories and not facts.reported_on(facts.names.in_inventory(pve_name)):
         return unmet(f"/etc/pve/nodes/{pve_name} still exists")
     key_files = [line.file for line in find_node_references(facts, pve_name, staying) if is_ssh_key_of(line, pve_name)]
     return unmet(f"/etc/pve/{key_files[0]} still has an entry for {pve_name}") if key_files else MET

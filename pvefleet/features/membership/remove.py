@@ -28,7 +28,6 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.mentions import MENTIONS
@@ -57,11 +56,7 @@ from pvefleet.features.membership.remove_drain import (
 )
 from pvefleet.features.membership.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.features.migration.migrate_and_failback import migration_row
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.guests.ownership import reported_on
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import newest_corosync_conf
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum import votes
 from pvefleet.model.quorum.timers import cluster_timers
@@ -143,11 +138,11 @@ class RemoveNode(Procedure[RemovePremise]):
                 TaskCall("replication.status"),
             )
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the removal, and the settings that refer to the nodes."""
         found = remove_findings.removal_findings(facts, self.nodes, dead=self.dead, provable=self.provable)
         if not self.dead:
-            outage = outage_of(facts, nodes=self.nodes, moved=guests_by_vmid(facts))
+            outage = outage_of(facts, nodes=self.nodes, moved=facts.guests_by_vmid)
             yield from planned_storage_findings(outage, running_dependents(facts, outage))
         if not self._needs_drain(facts):
             yield from found
@@ -157,15 +152,15 @@ class RemoveNode(Procedure[RemovePremise]):
         yield from (finding for finding in found if finding.code not in resolved)
         yield from drain_findings(facts, self.nodes[0], ALL_GUESTS)
 
-    def impact(self, premise: RemovePremise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: RemovePremise, facts: Cluster) -> tuple[str, ...]:
         action = "powered off and permanently removed" if premise.is_member else "permanently removed"
         nodes = f"{action} from the cluster: {listed(self.nodes)}"
         if premise.emptied:
             return (nodes, *drain_impact((premise.emptied,), until="started manually"))
-        stranded = sorted(vmid for leaving in premise.leaving for vmid in reported_on(facts, leaving.node))
+        stranded = sorted(vmid for leaving in premise.leaving for vmid in facts.reported_on(leaving.node))
         return (nodes, f"guests that stay down until they are recovered: {listed(stranded)}") if stranded else (nodes,)
 
-    def plan_details(self, premise: RemovePremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: RemovePremise | None, facts: Cluster) -> Details:  # noqa: ARG002
         node = self.nodes[0]
         return Details(
             guests=tuple(guest_verdicts(facts, node, ALL_GUESTS).rows(node)) if self._needs_drain(facts) else ()
@@ -175,22 +170,22 @@ class RemoveNode(Procedure[RemovePremise]):
         drain = outcome.premise.emptied
         return Details(guests=tuple(map(migration_row, drain.migrations)) if drain and outcome.done else ())
 
-    def _needs_drain(self, facts: ClusterFacts) -> bool:
+    def _needs_drain(self, facts: Cluster) -> bool:
         return self.drain and removal.needs_shutdown(facts, self.nodes, dead=self.dead)
 
-    def premise(self, facts: ClusterFacts) -> RemovePremise:
+    def premise(self, facts: Cluster) -> RemovePremise:
         """Return the leaving and remaining nodes, and the votes needed for quorum during the removal."""
-        record, timers = newest_corosync_conf(facts), cluster_timers(facts)
+        record, timers = facts.corosync_conf, cluster_timers(facts)
         staying = tuple(name for name in expected.online_nodes(facts) if name not in self.nodes)
         if record is None or timers is None or not staying:
             raise Refused("the corosync membership could not be read from any node that would remain in the cluster")
         through = votes.corosync_restart_order(facts, staying)[0]
         runs = removal.needs_shutdown(facts, self.nodes, dead=self.dead)
         lowered_votes = removal.expected_votes_for_removal(facts, self.nodes, with_qdevice=not runs)
-        pve_names = node_names(facts).cluster_names
+        pve_names = facts.names.cluster_names
         vote_totals = removal.votes_after_each_removal(facts, self.nodes, with_qdevice=not runs)
         verdicts = guest_verdicts(facts, self.nodes[0], ALL_GUESTS) if self._needs_drain(facts) else None
-        manager = build_ha_model(facts).manager
+        manager = facts.ha.manager
         return RemovePremise(
             leaving=tuple(
                 LeavingNode(node, pve_names[node], through, staying, lowered_votes, before, after)

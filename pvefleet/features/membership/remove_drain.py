@@ -7,7 +7,6 @@ from functools import partial
 
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import guests_of_jobs
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.replicas.jobs import quorate_view
 from pvefleet.features.maintenance import node_steps
 from pvefleet.features.maintenance.drain_plan import DrainPlan
@@ -18,6 +17,7 @@ from pvefleet.features.maintenance.stop_steps import stop_steps
 from pvefleet.features.membership import removal
 from pvefleet.features.membership.delnode import LeavingNode
 from pvefleet.features.replication.steps import OldJob, RemovalMode, delete_step
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
 
@@ -38,7 +38,7 @@ def reversed_job_groups(verdicts: GuestVerdicts) -> Iterator[JobGroup]:
     yield from ((OldJob(migration.job, migration.off),) for migration in verdicts.by_ha if migration.job)
 
 
-def incoming_jobs(facts: ClusterFacts, node: str) -> tuple[OldJob, ...]:
+def incoming_jobs(facts: Cluster, node: str) -> tuple[OldJob, ...]:
     """Return the jobs that replicate to *node*. Return none if one of them is already being removed."""
     view = quorate_view(facts)
     jobs = [job for job in view.jobs if effective_target(view, job) == node] if view else []
@@ -82,7 +82,7 @@ def drain_for_removal_steps(
         )
 
 
-def no_job_targets_another_node(facts: ClusterFacts, *, jobs: Sequence[str], node: str) -> Verdict:
+def no_job_targets_another_node(facts: Cluster, *, jobs: Sequence[str], node: str) -> Verdict:
     """Check that removing *jobs* deletes replicas only on the leaving *node*."""
     view = quorate_view(facts)
     if view is None:
@@ -95,7 +95,7 @@ def no_job_targets_another_node(facts: ClusterFacts, *, jobs: Sequence[str], nod
     )
 
 
-def _passes_or_node_off(facts: ClusterFacts, *, checks: tuple[Check, ...], leaving: LeavingNode) -> Verdict:
+def _passes_or_node_off(facts: Cluster, *, checks: tuple[Check, ...], leaving: LeavingNode) -> Verdict:
     """Check that *checks* pass, or that the node is already off and owns no guests. Its maintenance is over by then."""
     off = (
         partial(is_offline, node=leaving.node),

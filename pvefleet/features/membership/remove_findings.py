@@ -31,20 +31,19 @@ from pvefleet.core.findings.removal import (
 from pvefleet.core.findings.rescue import failover_command
 from pvefleet.core.formatting import count
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.membership import removal
 from pvefleet.features.membership.remove_drain import incoming_jobs
 from pvefleet.model import cluster_health
-from pvefleet.model.guests.ownership import reported_on
-from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import is_in_nodelist
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes import references as node_references
 from pvefleet.model.nodes.separated import separated_nodes
-from pvefleet.model.nodes.standing import Standing, node_standing
+from pvefleet.model.nodes.standing import Standing
 from pvefleet.model.quorum import expected_votes as expected
-from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.jobs import effective_target
 
 _DRAIN = (
     pvefleet_step(
@@ -60,7 +59,7 @@ _REPAIR_FIRST = (
 _SID_PREFIXES = {"qemu": "vm", "lxc": "ct"}
 
 
-def removal_findings(facts: ClusterFacts, names: Sequence[str], *, dead: bool, provable: bool) -> Iterator[Finding]:
+def removal_findings(facts: Cluster, names: Sequence[str], *, dead: bool, provable: bool) -> Iterator[Finding]:
     """Yield the findings for removing the nodes *names*. See ``RemoveNode`` for *dead* and *provable*.
 
     *facts* must include HA, EVIDENCE, GUESTS, MENTIONS, REPLICATION, GUEST_CONFIGS and ZFS.
@@ -91,8 +90,8 @@ def removal_findings(facts: ClusterFacts, names: Sequence[str], *, dead: bool, p
         yield QDEVICE_REMOVED_WITH_NODE.finding(facts.cluster, f"the QDevice on {device} {timing}", server=device)
 
 
-def _dead_node_findings(facts: ClusterFacts, node: NodeFacts, *, provable: bool) -> Iterator[Finding]:
-    if node_standing(facts, node.name) in (Standing.MEMBER, Standing.HALF_JOINED):
+def _dead_node_findings(facts: Cluster, node: ClusterNode, *, provable: bool) -> Iterator[Finding]:
+    if facts.standing_of(node.name) in (Standing.MEMBER, Standing.HALF_JOINED):
         finding = NODE_NOT_DEAD.finding(node.name, f"cannot remove {node.name} with --dead: the node is still running")
         # Omitting --dead helps only if nothing blocks the removal of the running node.
         blocker = next(_running_node_findings(facts, node, provable=provable), None)
@@ -101,7 +100,7 @@ def _dead_node_findings(facts: ClusterFacts, node: NodeFacts, *, provable: bool)
             if blocker
             else finding
         )
-    guests = reported_on(facts, node.name)
+    guests = facts.reported_on(node.name)
     if guests:
         numbers = ", ".join(map(str, guests))
         message = f"removing {node.name} would leave {count(len(guests), 'guest')} without a node: {numbers}"
@@ -111,9 +110,9 @@ def _dead_node_findings(facts: ClusterFacts, node: NodeFacts, *, provable: bool)
         yield GUESTS_REMAIN_ON_REMOVED_NODE.finding(node.name, message, evidence, fix=fix, guests=vmids)
 
 
-def _last_copy_findings(facts: ClusterFacts, node: NodeFacts, names: Sequence[str]) -> Iterator[Finding]:
+def _last_copy_findings(facts: Cluster, node: ClusterNode, names: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if the dead *node* may hold the only data of guests that belong to other nodes."""
-    view = replication_view(facts)
+    view = facts.replication
     copied = {job.guest for job in view.jobs if effective_target(view, job) == node.name}
     dropped = [replica for replica in last_copy.replicas_on_nodes(facts, names) if replica[0] in copied]
     lost = [f"{finding.subject}: {', '.join(finding.evidence)}" for finding in last_copy.findings(facts, dropped)]
@@ -123,15 +122,15 @@ def _last_copy_findings(facts: ClusterFacts, node: NodeFacts, names: Sequence[st
         )
 
 
-def _running_node_findings(facts: ClusterFacts, node: NodeFacts, *, provable: bool) -> Iterator[Finding]:
-    state = node_standing(facts, node.name)
+def _running_node_findings(facts: Cluster, node: ClusterNode, *, provable: bool) -> Iterator[Finding]:
+    state = facts.standing_of(node.name)
     if state is Standing.AWAY or (state is Standing.MEMBER and not node.responded):
         problem = "offline in corosync" if node.responded else "unreachable"
         # --dead is refused for a node that shows a sign of life.
         fix: Fix = ()
         if node.responded or state is Standing.MEMBER:
             fix = _REPAIR_FIRST
-        elif reported_on(facts, node.name):
+        elif facts.reported_on(node.name):
             text = "Fail over its guests first, which is no longer possible after the removal"
             fix = (pvefleet_step(text, failover_command(node.name)), *LEAVING_NODE_UNREACHABLE.fix)
         message = f"cannot shut down {node.name} for removal: the node is {problem}"
@@ -152,9 +151,9 @@ def _running_node_findings(facts: ClusterFacts, node: NodeFacts, *, provable: bo
         yield POWER_OFF_UNVERIFIABLE.finding(node.name, message)
 
 
-def _recovery_lines(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> Iterator[str]:
+def _recovery_lines(facts: Cluster, guests: Sequence[tuple[int, str]]) -> Iterator[str]:
     """Yield lines that list which of a dead node's guests HA recovers and which need manual recovery."""
-    managed = build_ha_model(facts).resources.or_none
+    managed = facts.ha.resources.or_none
     if managed is None:
         yield "could not determine which of these guests are HA resources"
         return
@@ -167,7 +166,7 @@ def _recovery_lines(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> I
         yield f"guests that need manual recovery: {', '.join(others)}"
 
 
-def _ceph_findings(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[Finding]:
+def _ceph_findings(facts: Cluster, node: ClusterNode, staying: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if the cluster uses Ceph. The dead node cannot report its services, and Ceph is not queried."""
     name = node.pve_name
     if not any(peer[MENTIONS].ceph_services.or_none for peer in facts.responding_nodes if peer.name in staying):
@@ -184,7 +183,7 @@ def _ceph_findings(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str])
 
 
 def _reference_findings(
-    facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, dead: bool, provable: bool
+    facts: Cluster, node: ClusterNode, staying: Sequence[str], *, dead: bool, provable: bool
 ) -> Iterator[Finding]:
     """Yield the settings that refer to *node*, and the consequences of its former membership."""
     lines = node_references.find_node_references(facts, node.pve_name, staying)
@@ -201,19 +200,19 @@ def _reference_findings(
         )
     other = facts.node(staying[0]).pve_name
     settings = [
-        node_references.removal_advice(line, node.pve_name, other, build_ha_model(facts), dead=dead)
+        node_references.removal_advice(line, node.pve_name, other, facts.ha, dead=dead)
         for line in lines
         if not node_references.is_ssh_key_of(line, node.pve_name)
     ]
     if settings:
         message = f"{node.name} is referenced by {count(len(settings), 'setting')} in /etc/pve"
         yield CONFIG_REFERS_TO_LEAVING_NODE.finding(node.name, message, settings, node=staying[0], name=node.pve_name)
-    if node_standing(facts, node.name) in (Standing.MEMBER, Standing.AWAY):
+    if facts.standing_of(node.name) in (Standing.MEMBER, Standing.AWAY):
         message = f"after its removal, {node.name} must never boot on this network with its current installation"
         yield MUST_NOT_BOOT_AGAIN.finding(node.name, message)
     if (
         not is_in_nodelist(facts, node.name)
-        and not reported_on(facts, node.name)
+        and not facts.reported_on(node.name)
         and removal.is_node_cleaned_up(facts, pve_name=node.pve_name, staying=staying).met
     ):
         message = f"{node.name} is not in the cluster and has no leftover files in /etc/pve"
@@ -221,7 +220,7 @@ def _reference_findings(
 
 
 def _offline_node_findings(
-    facts: ClusterFacts, names: Sequence[str], staying: Sequence[str], *, dead: bool
+    facts: Cluster, names: Sequence[str], staying: Sequence[str], *, dead: bool
 ) -> Iterator[Finding]:
     """Yield the findings for offline nodes, and for a temporary loss of quorum during the removal."""
     lowered_votes = removal.expected_votes_for_removal(

@@ -21,7 +21,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.facts.agent import alerts, black_box
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.preflight import PREFLIGHT
@@ -34,7 +33,7 @@ from pvefleet.features.membership.join_checks import JOIN_TASK
 from pvefleet.features.membership.remove import RemoveNode
 from pvefleet.features.membership.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.features.membership.separated_guests import guest_confs, release_steps
-from pvefleet.model.guests.ownership import reported_on
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import is_in_nodelist
 from pvefleet.model.nodes.separated import separated_nodes
 from pvefleet.model.runs import detached_tasks
@@ -152,11 +151,11 @@ class ResetNode(Procedure[ResetPremise]):
         elif outcome.done:
             yield suggest(TaskCall("-H", self.node, "cluster.join"))
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the reset, and the configuration that the node loses."""
         yield from reset_checks.reset_findings(facts, self.node)
 
-    def premise(self, facts: ClusterFacts) -> ResetPremise:
+    def premise(self, facts: Cluster) -> ResetPremise:
         """Return the storages to disable on the node, and how to remove the node from the nodelist."""
         removal_premise = None
         is_last = reset_checks.is_last_node(facts, self.node)
@@ -165,7 +164,7 @@ class ResetNode(Procedure[ResetPremise]):
         if in_nodelist and not cut_off:
             # No shutdown is needed: once it is standalone, the node can no longer act as a member.
             removal_premise = replace(RemoveNode((self.node,)).premise(facts), is_member=False)
-        assigned = reported_on(facts, self.node) if removal_premise else {}
+        assigned = facts.reported_on(self.node) if removal_premise else {}
         # A reinstalled node has none of these guests, so they do not leave with the node.
         kept = {vmid for vmid, _ in guest_confs(facts.node(self.node))}
         keeps_guests = self.node in separated_nodes(facts) or kept.issuperset(assigned)
@@ -178,7 +177,7 @@ class ResetNode(Procedure[ResetPremise]):
             onboot_off=() if is_last else kept_guests.unsafe_onboot_guests(facts, self.node),
         )
 
-    def impact(self, premise: ResetPremise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: ResetPremise, facts: Cluster) -> tuple[str, ...]:
         """Return what is deleted from the node, and which storages it stops using."""
         lines = [f"the cluster, HA and replication configuration is deleted from {self.node}"]
         proven = reset_checks.guests_found_elsewhere(facts, self.node)

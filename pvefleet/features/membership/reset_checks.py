@@ -24,19 +24,18 @@ from pvefleet.core.node import VIA_LOCAL
 from pvefleet.core.storage.types import is_local
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import REFUSED
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.membership.join_checks import login_works
 from pvefleet.features.membership.kept_guests import other_instances
 from pvefleet.features.membership.removal import is_node_quorate
 from pvefleet.features.membership.separated_guests import guest_confs, shutdown_steps
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outside import same_guest
 from pvefleet.model.membership import in_no_cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.separated import separated_nodes
-from pvefleet.model.nodes.standing import Standing, cluster_conf, node_standing
+from pvefleet.model.nodes.standing import Standing, cluster_conf
 from pvefleet.model.quorum.expected_votes import online_nodes
 from pvefleet.model.runs.detached_tasks import task_on
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
@@ -65,20 +64,20 @@ _ENABLE_STORAGE = (
 )
 
 
-def reset_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
+def reset_findings(facts: Cluster, name: str) -> Iterator[Finding]:
     """Yield the findings for resetting the node called *name* in hosts.toml.
 
     *facts* must include GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
     """
     node = facts.node(name)
-    if not node.responded or not node[PREFLIGHT].files.is_read or not node.guests_owned.is_read:
+    if not node.responded or not node[PREFLIGHT].files.is_read or not node.known_guests.is_read:
         unread = f"/etc/pve on {name}" if node.responded else name
         yield NODE_UNREAD.finding(name, f"{unread} could not be read")
         return
     if is_member(facts, name):
         yield STILL_A_MEMBER.finding(name, f"{name} is still a member of cluster {facts.cluster}")
         return
-    if is_standalone(facts, node=name).met and node_standing(facts, name) is Standing.ALONE:
+    if is_standalone(facts, node=name).met and facts.standing_of(name) is Standing.ALONE:
         yield ALREADY_STANDALONE.finding(name, f"{name} is already standalone, with no leftover cluster configuration")
         return
     released = watchdog_released(facts, node=name)
@@ -88,9 +87,7 @@ def reset_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
     if not is_last_node(facts, name):
         is_separated = name in separated_nodes(facts)
         yield from _duplicate_guest_findings(facts, node, is_separated=is_separated)
-        if node_standing(facts, name) in (Standing.AWAY, Standing.HALF_JOINED) and not is_isolated_local_node(
-            facts, name
-        ):
+        if facts.standing_of(name) in (Standing.AWAY, Standing.HALF_JOINED) and not is_isolated_local_node(facts, name):
             yield STILL_IN_NODELIST.finding(
                 name,
                 f"{name} is still in the corosync nodelist of cluster {facts.cluster}",
@@ -106,7 +103,7 @@ def reset_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
         yield RESET_CHANGES_CONFIG.finding(name, message, changed, fix=fix, storage=shared[:1])
 
 
-def _last_config_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+def _last_config_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding if the reset would delete guest configurations that were not found on any other node."""
     proven = guests_found_elsewhere(facts, node.name)
     lost = [guest for guest in _foreign_guests(node) if guest.vmid not in proven]
@@ -125,13 +122,12 @@ def _last_config_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Find
         )
 
 
-def _foreign_guests(node: NodeFacts) -> tuple[VmListEntry, ...]:
+def _foreign_guests(node: ClusterNode) -> tuple[VmListEntry, ...]:
     """Return the guests of other nodes for which *node* has a configuration."""
-    owned = node.guests_owned.or_none
-    return tuple(guest for guest in owned.guests if guest.node != node.pve_name) if owned else ()
+    return tuple(guest for guest in node.known_guests.or_else(()) if guest.node != node.pve_name)
 
 
-def guests_found_elsewhere(facts: ClusterFacts, name: str) -> frozenset[int]:
+def guests_found_elsewhere(facts: Cluster, name: str) -> frozenset[int]:
     """Return the guests of other nodes whose configuration was found both on the node *name* and in the cluster.
 
     A matching VMID is not sufficient, because the node may come from another cluster.
@@ -152,28 +148,27 @@ def guests_found_elsewhere(facts: ClusterFacts, name: str) -> frozenset[int]:
     )
 
 
-def deletable_guests(facts: ClusterFacts, name: str, accepted: Collection[str]) -> tuple[int, ...]:
+def deletable_guests(facts: Cluster, name: str, accepted: Collection[str]) -> tuple[int, ...]:
     """Return other nodes' guests whose configuration the reset may delete. *accepted* entries are ``CODE:SUBJECT``."""
     if f"{RESET_DELETES_LAST_CONFIGS}:{name}" in accepted:
         return tuple(sorted({guest.vmid for guest in _foreign_guests(facts.node(name))}))
     return tuple(sorted(guests_found_elsewhere(facts, name)))
 
 
-def _duplicate_guest_findings(facts: ClusterFacts, node: NodeFacts, *, is_separated: bool) -> Iterator[Finding]:
+def _duplicate_guest_findings(facts: Cluster, node: ClusterNode, *, is_separated: bool) -> Iterator[Finding]:
     """Yield findings for guests that both this node and the cluster could run."""
     no_guests = no_guest_running(node)
     if not no_guests.met:
         fix = tuple(shutdown_steps(node)) if is_separated else ()
         yield GUESTS_STILL_RUNNING.finding(node.name, no_guests.why, fix=fix)
-    owned = node.guests_owned.value.guests if node.guests_owned.or_none else ()
-    own_guests = [str(guest.vmid) for guest in owned if guest.node == node.pve_name]
+    own_guests = [str(vmid) for vmid in sorted(node.own_vmids.or_else(()))]
     if own_guests:
         message = f"{node.name} keeps guest configurations that the cluster may also have: {', '.join(own_guests)}"
         evidence = [f"guest {vmid}: {where}" for vmid, where in other_instances(facts, node.name).items()]
         yield RESET_KEEPS_GUESTS.finding(node.name, message, evidence, fix=_KEEP_GUESTS if is_separated else ())
 
 
-def is_last_node(facts: ClusterFacts, name: str) -> bool:
+def is_last_node(facts: Cluster, name: str) -> bool:
     """Return whether the node is alone in its nodelist, so that no other node can share its guests or storages."""
     node = facts.node(name)
     file = node.conf_cluster_file.or_none or node.conf_running_file.or_none
@@ -181,7 +176,7 @@ def is_last_node(facts: ClusterFacts, name: str) -> bool:
     return file is not None and len(file.conf.nodes) == 1 and (record is None or len(record.conf.nodes) == 1)
 
 
-def shared_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
+def shared_storages(facts: Cluster, name: str) -> tuple[str, ...]:
     """Return the node's enabled storages that the rest of the cluster may also use."""
     preflight_facts = facts.node(name).get(PREFLIGHT)
     storages = preflight_facts.storages.value if preflight_facts and preflight_facts.storages.or_none else ()
@@ -192,16 +187,16 @@ def shared_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
     )
 
 
-def is_member(facts: ClusterFacts, name: str) -> bool:
+def is_member(facts: Cluster, name: str) -> bool:
     """Return whether the node is a member of a cluster that also has other nodes."""
     return (
-        node_standing(facts, name) is Standing.MEMBER
+        facts.standing_of(name) is Standing.MEMBER
         and not is_last_node(facts, name)
         and not is_isolated_local_node(facts, name)
     )
 
 
-def is_isolated_local_node(facts: ClusterFacts, name: str) -> bool:
+def is_isolated_local_node(facts: Cluster, name: str) -> bool:
     """Return whether pvefleet runs on the node, reaches no other node, and the node has neither quorum nor peers."""
     if [(node.name, node.via) for node in facts.responding_nodes] != [(name, VIA_LOCAL)]:
         return False
@@ -211,26 +206,26 @@ def is_isolated_local_node(facts: ClusterFacts, name: str) -> bool:
     return not quorum.value.quorate and len(quorum.value.members) == 1
 
 
-def is_safe_to_reset(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_safe_to_reset(facts: Cluster, *, node: str) -> Verdict:
     """Check that no node sees *node* as a member, and that it runs no guest that the cluster could also run."""
     if is_member(facts, node):
         return unmet(f"{node} is still a member of cluster {facts.cluster}")
     return MET if is_last_node(facts, node) else no_guest_running(facts.node(node))
 
 
-def no_guest_running(node: NodeFacts) -> Verdict:
+def no_guest_running(node: ClusterNode) -> Verdict:
     """Check that no guest is running on *node*. Fail if that is unknown."""
-    running = node[GUESTS].processes.or_none
+    running = node.guest_processes.or_none
     if running is None:
         return unmet(f"could not determine which guests are running on {node.name}")
     vmids = sorted(running.vms | running.containers)
     return unmet(f"guests are running on {node.name}: {', '.join(map(str, vmids))}") if vmids else MET
 
 
-def watchdog_released(facts: ClusterFacts, *, node: str) -> Verdict:
+def watchdog_released(facts: Cluster, *, node: str) -> Verdict:
     """Check that the LRM can be stopped. With an armed watchdog and no quorum, stopping it would fence the node."""
     node_facts = facts.node(node)
-    watchdog = node_facts[HA].watchdog.or_none
+    watchdog = node_facts.watchdog.or_none
     if watchdog is None:
         return unmet(f"could not determine whether the HA watchdog of {node} is armed")
     if (
@@ -243,7 +238,7 @@ def watchdog_released(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet(f"the HA watchdog of {node} is armed, and {reason}")
 
 
-def is_standalone(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_standalone(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* is in no cluster, has no leftovers that would block a join, and has a writable /etc/pve."""
     node_facts = facts.node(node)
     if not node_facts.responded or not node_facts.has(PREFLIGHT):
@@ -265,7 +260,7 @@ def is_standalone(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET if state is not None and state.writable else unmet(f"/etc/pve on {node} is not writable")
 
 
-def reset_has_finished(facts: ClusterFacts, *, node: str, storages: Collection[str]) -> Verdict:
+def reset_has_finished(facts: Cluster, *, node: str, storages: Collection[str]) -> Verdict:
     """Check that the reset task has finished, that *storages* are disabled, and that a new SSH login succeeds."""
     task = task_on(facts, node=node, task=RESET_TASK)
     if task is not None and task.failure:

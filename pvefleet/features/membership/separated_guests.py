@@ -13,25 +13,23 @@ from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_st
 from pvefleet.core.findings.joining import DO_NOT_DESTROY
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outside import same_guest
-from pvefleet.model.guests.ownership import reported_on
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.model.node import ClusterNode
 
 
-def guest_confs(node: NodeFacts) -> dict[tuple[int, str], GuestConf | None]:
+def guest_confs(node: ClusterNode) -> dict[tuple[int, str], GuestConf | None]:
     """Return the guest configurations on *node* by VMID and type, with None for one that could not be parsed."""
     files = node[GUEST_CONFIGS].files.or_none
     return {(file.vmid, file.type): file.conf for file in files.files} if files else {}
 
 
-def rejoin_steps(facts: ClusterFacts, node: NodeFacts) -> Iterator[NextStep]:
+def rejoin_steps(facts: Cluster, node: ClusterNode) -> Iterator[NextStep]:
     """Yield how to clear the guest configurations from *node*, because ``pvecm add`` refuses a node that has any."""
-    guests = node.guests_owned.value.guests if node.guests_owned.or_none else ()
-    assigned, own_confs = reported_on(facts, node.name).items(), guest_confs(node)
-    members = (member for member in facts.responding_nodes if member.name not in hosts_outside_cluster(facts))
+    guests = node.known_guests.or_else(())
+    assigned, own_confs = facts.reported_on(node.name).items(), guest_confs(node)
+    members = (member for member in facts.responding_nodes if member.name not in facts.outside_hosts)
     cluster_confs = {key: conf for member in members for key, conf in guest_confs(member).items()}
     unassigned, to_compare = [], []
     for key in sorted((guest.vmid, guest.type) for guest in guests if guest.node == node.pve_name):
@@ -61,9 +59,9 @@ def rejoin_steps(facts: ClusterFacts, node: NodeFacts) -> Iterator[NextStep]:
     yield pvefleet_step("Then repeat the pre-checks", TaskCall("-H {subject} cluster.preflight"))
 
 
-def shutdown_steps(node: NodeFacts) -> Iterator[NextStep]:
+def shutdown_steps(node: ClusterNode) -> Iterator[NextStep]:
     """Yield how to shut down the guests of a separated *node*, which ``guest.shutdown`` skips."""
-    running = node[GUESTS].processes.or_none
+    running = node.guest_processes.or_none
     if running and (running.vms or running.containers):
         commands = [f"qm shutdown {vmid}" for vmid in sorted(running.vms)]
         commands += [f"pct shutdown {vmid}" for vmid in sorted(running.containers)]

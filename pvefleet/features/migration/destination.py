@@ -20,7 +20,6 @@ from pvefleet.core.findings.rescue import salvage_command
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -29,7 +28,7 @@ from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.features.failover.decide import cluster_storages, why_left_to_ha
+from pvefleet.features.failover.decide import why_left_to_ha
 from pvefleet.features.failover.decision import Risk
 from pvefleet.features.failover.from_replica import ReplicaRecovery, plan_replica_recovery
 from pvefleet.features.guests import owed, startup
@@ -57,8 +56,9 @@ from pvefleet.features.guests.steps.downtime import CopyEstimate
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.replication import run_checks
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.nodes.releases import CONNTRACK_SINCE, release_of
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
 from pvefleet.model.replicas.target_only import Pool, pool_of, unavailable_for_guest
@@ -149,7 +149,7 @@ class Destination:
         replica_risks: the findings about the replicas from which guests would be recovered, whether accepted or not.
     """
 
-    facts: ClusterFacts = field(repr=False)
+    facts: Cluster = field(repr=False)
     to: str
     mode: MigrationMode
     storages: Mapping[str, Storage] | None
@@ -232,7 +232,7 @@ class Destination:
 
 
 def destination(
-    facts: ClusterFacts,
+    facts: Cluster,
     to: str,
     mode: MigrationMode,
     *,
@@ -246,13 +246,13 @@ def destination(
         facts=facts,
         to=to,
         mode=mode,
-        storages=cluster_storages(facts),
-        ha=build_ha_model(facts),
+        storages=facts.storages_for_change.or_none,
+        ha=facts.ha,
         place=next((target_node(facts, to) for node in facts.responding_nodes if node.name == to), None),
         pools={node.name: pool_of(facts, node.name) for node in facts.responding_nodes},
         view=view,
         jobs=jobs_by_target.get(to, {}),
-        free=free_space(facts, to),
+        free=facts.node(to).free_space.or_else({}),
         replicated=replicated,
         accepted=accepted,
         storage_map=storage_map,
@@ -260,7 +260,7 @@ def destination(
 
 
 @cached_per_facts
-def _jobs(facts: ClusterFacts) -> tuple[Mapping[str, Mapping[int, ReplicationJob]], frozenset[int]]:
+def _jobs(facts: Cluster) -> tuple[Mapping[str, Mapping[int, ReplicationJob]], frozenset[int]]:
     """Return the replication jobs by target node and guest ID, and the guests that have a job."""
     view = quorate_view(facts)
     if view is None:
@@ -461,13 +461,6 @@ def _recovery_obstacles(
     yield from wanted.node_bound
     if crowded := target.capacity_problem(wanted, start=not wanted.template):
         yield f"not enough capacity on {target.name}: {crowded}"
-
-
-def free_space(facts: ClusterFacts, node: str) -> dict[str, int]:
-    """Return the free bytes of each active storage of *node*."""
-    room = next((member.get(ROOM) for member in facts.responding_nodes if member.name == node), None)
-    found = room.storages.or_else(()) if room else ()
-    return {storage.name: storage.available * 1024 for storage in found if storage.status == "active"}
 
 
 def _reserve_disk_space(node: Destination, guest: Guest) -> str:

@@ -11,16 +11,14 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.owed_steps import forget_failover_step
 from pvefleet.features.guests.selector import parse, select
 from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import quorate_nodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,20 +44,20 @@ class DiscardFailback(Procedure[Premise]):
     def summary(self) -> str:
         return f"discard the failback to {self.to}"
 
-    def premise(self, facts: ClusterFacts) -> Premise:
-        inventory, status = guest_inventory(facts), suggest(TaskCall("cluster.status"))
+    def premise(self, facts: Cluster) -> Premise:
+        inventory, status = facts.guest_inventory, suggest(TaskCall("cluster.status"))
         if not owed.recorded_starts(facts).is_read or not inventory.known:
             raise Refused("no node returned the guests with their recorded failovers", hint=status)
         homes, chosen = owed.owed_failbacks(facts), select(parse(self.guests), selector_scope(facts, inventory)).vmids
         vmids = tuple(sorted(vmid for vmid in chosen if homes.get(vmid) == self.to))
         if not vmids:
             raise NothingToDo(f"no failover from {self.to} is recorded for the selected guests")
-        node = next((node.name for node in quorate_nodes(facts) if is_pmxcfs_writable(facts, node=node.name).met), "")
+        node = next((node.name for node in facts.quorate_nodes if is_pmxcfs_writable(facts, node=node.name).met), "")
         if not node:
             raise Refused("/etc/pve is not writable on any node", hint=status)
         return Premise(node, vmids)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         lines = [f"not moved back, and no longer reported: {format_vmids(premise.vmids)}"]
         if stopped := [vmid for vmid in premise.vmids if vmid in owed.owed_starts(facts).or_else(())]:
             lines.append(f"the pending start is discarded too: {format_vmids(stopped)}")

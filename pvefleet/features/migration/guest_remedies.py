@@ -9,7 +9,6 @@ from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, rema
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import with_program_name
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.placement.fit import Fit
 from pvefleet.features.guests.placement.node_fit import can_migrate, can_recover
 from pvefleet.features.guests.placement.prerequisites import migration_obstacles
@@ -21,18 +20,17 @@ from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.ha.crm_commands import resource_accepts_commands
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.runs.storage import write_problem_fix
 
 _MAX_REMEDIES = 12
 _MAX_GUESTS = 100
 
 
-def remedies(facts: ClusterFacts, blocked: Mapping[int, Mapping[str, Fit]]) -> Iterator[NextStep]:
+def remedies(facts: Cluster, blocked: Mapping[int, Mapping[str, Fit]]) -> Iterator[NextStep]:
     """Yield the remedies for the guests of *blocked*, which holds whether each guest fits each other node."""
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     labels: dict[Fix, list[str]] = defaultdict(list)
     omitted = []
     for number, (vmid, fits) in enumerate(sorted(blocked.items())):
@@ -54,16 +52,16 @@ def remedies(facts: ClusterFacts, blocked: Mapping[int, Mapping[str, Fit]]) -> I
         yield remark(f"The plan shows the blockers of {format_vmids(omitted)}")
 
 
-def obstacle_fix(facts: ClusterFacts, guest: Guest, target: str, fit: Fit) -> Fix:
+def obstacle_fix(facts: Cluster, guest: Guest, target: str, fit: Fit) -> Fix:
     """Return a finding's fix for the obstacles of a migration to *target*; empty unless each has a known remedy."""
     found = [remedy for obstacle in fit.obstacles for remedy in obstacle_remedies(facts, guest, target, obstacle)]
     steps = () if UNSPECIFIC in found else tuple(step for remedy in dict.fromkeys(found) for step in remedy)
     return with_values(steps, guests=f"{TYPE_LABELS[guest.type]} {guest.vmid}")
 
 
-def migration_hint(facts: ClusterFacts, vmid: int, target: str, storage_map: StorageMap = SAME_STORAGES) -> Fix:
+def migration_hint(facts: Cluster, vmid: int, target: str, storage_map: StorageMap = SAME_STORAGES) -> Fix:
     """Return the hint for a refused migration to *target*, which may be empty for any node."""
-    guest = guests_by_vmid(facts).get(vmid)
+    guest = facts.guests_by_vmid.get(vmid)
     fix: Fix = ()
     if guest and target:
         fix = write_problem_fix(facts, target)
@@ -74,9 +72,9 @@ def migration_hint(facts: ClusterFacts, vmid: int, target: str, storage_map: Sto
     return tuple(step.map(with_program_name) for step in fix) or run_next(TaskCall("guest.list"))
 
 
-def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[Fix]:
+def _guest_remedies(facts: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[Fix]:
     """Yield a remedy for each obstacle on the node that has the fewest."""
-    service = build_ha_model(facts).services.get(sid_of(guest))
+    service = facts.ha.services.get(sid_of(guest))
     if service is not None and service.state == "error":
         yield (pvefleet_step("Recover {guests} from the HA error state", TaskCall("ha.recover", guest.vmid)),)
     elif fits and all(fit.obstacles for fit in fits.values()):
@@ -99,7 +97,7 @@ def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) 
         )
 
 
-def _placement_remedy(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> Fix:
+def _placement_remedy(facts: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> Fix:
     """Return the remedy for an HA guest that fits another node, although HA would not move it there."""
     for node, fit in fits.items():
         if fit.may_try and not MoveRequest(MIGRATE, sid_of(guest), node).rejection_reason(facts, {}):

@@ -12,7 +12,6 @@ from pvefleet.core.findings.drain import MIGRATION_WOULD_FAIL
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.placement.prerequisites import migration_doubts
 from pvefleet.features.guests.placement.transfer_fit import transfer_findings
@@ -25,8 +24,8 @@ from pvefleet.features.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Pr
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.migration.destination import PLAN_READS, MigrationMode, destination
 from pvefleet.features.migration.guest_remedies import obstacle_fix
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guest_inventory
 
 _RELOCATE_FIX = (
     pvefleet_step(
@@ -56,13 +55,11 @@ class _MoveGuest(Procedure[Premise]):
     def _order(self) -> MoveRequest:
         return MoveRequest(self.verb, self.guest, self.node)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield HA's own objections, and the obstacles that HA does not check: disks, devices and capacity."""
         yield from self._order.findings(facts)
         target, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.moving_sids(facts)
-        guests = [
-            guest for guest in guest_inventory(facts).guests if sid_of(guest) in movers and guest.node != self.node
-        ]
+        guests = [guest for guest in facts.guests if sid_of(guest) in movers and guest.node != self.node]
         yield from transfer_findings(facts, ((guest.node, self.node) for guest in guests))
         yield from migration_doubts(facts, {guest.vmid: self.node for guest in guests})
         running = (guest for guest in guests if guest.state is GuestState.RUNNING)
@@ -83,10 +80,10 @@ class _MoveGuest(Procedure[Premise]):
             )
             yield MIGRATION_WOULD_FAIL.finding(sid_of(guest), message, (), fix=fix, guest=self.guest, **names)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         return self._order.premise(facts)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Return the downtime of the guest and of the guests that HA keeps with it."""
         guests = premise.promises(self.node)
         copies = estimate_promised(facts, guests, live=self.verb == MIGRATE)

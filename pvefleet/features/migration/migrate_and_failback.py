@@ -28,7 +28,6 @@ from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, migrations_from
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.features.failover import from_replica
 from pvefleet.features.failover.data_loss import worst_loss
@@ -72,9 +71,8 @@ from pvefleet.features.migration.steps import (
 )
 from pvefleet.features.replication.run import run_job_step, wait_for_runs_step
 from pvefleet.features.replication.steps import enable_step
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.releases import release_of
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.runs import detached_tasks as detached
 from pvefleet.model.verdict import Check, first_unmet
 
@@ -174,7 +172,7 @@ class _MigrationProcedure(Procedure[Premise]):
         """Return the summary with the guest's name, or with the number of guests."""
         return self.action.format(guests=named(_guest_labels(premise), "guest"), to=self.to or "other nodes")
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         plan = self._plan(facts)
         yield from plan.findings
         for guest in plan.migrations:
@@ -190,8 +188,8 @@ class _MigrationProcedure(Procedure[Premise]):
         yield from transfer_findings(facts, ((guest.source, guest.target) for guest in plan.migrations))
         yield from dict.fromkeys(finding for order in _orders(plan) for finding in order.findings(facts))
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
-        plan, now = self._plan(facts), replication_view(facts).clock
+    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
+        plan, now = self._plan(facts), facts.replication.clock
         return Details(
             guests=(
                 *(_with_unread_version(facts, guest, self._row(guest)) for guest in plan.migrations),
@@ -213,7 +211,7 @@ class _MigrationProcedure(Procedure[Premise]):
         vmids = _replica_ids(premise)
         return Confirmation(f"recover {vmids} from replica")
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Return the downtime of the guests, and the data that is lost or overwritten."""
         migrations = (*premise.trips, *premise.spread)
         targets, orders = {guest.ha: guest.target for guest in migrations}, (*premise.orders, *premise.spread_orders)
@@ -223,13 +221,13 @@ class _MigrationProcedure(Procedure[Premise]):
         if not any(guest.running for guests in (migrations, along) for guest in guests):
             lines = (*impact_line("no downtime (already stopped)", migrations), *lines)
         if replicas := [replica.guest for replica in premise.from_copies]:
-            now = int(replication_view(facts).clock)
+            now = int(facts.replication.clock)
             lines += (*impact_line("recovered from a replica", replicas), worst_loss(replicas, now))
         replicated = (guest for guest in migrations if guest.job)
         discarded = (guest for guest in replicated if f"{UNREPLICATED_DATA}:{guest.vmid}" in self.accepted)
         return lines + impact_line(f"unreplicated data on {self.to} is overwritten", discarded)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         plan = self._plan(facts)
         plan.require_complete()
         where = self.to or "another node"
@@ -238,7 +236,7 @@ class _MigrationProcedure(Procedure[Premise]):
                 hint = migration_hint(facts, plan.staying[0].vmid, self.to, self.storage_map)
                 raise Refused(f"none of the selected guests can be migrated to {where}", hint=hint)
             raise NothingToDo(self.nothing_to_move.format(to=self.to))
-        pve_names = node_names(facts).cluster_names
+        pve_names = facts.names.cluster_names
         names = {recovery.source: pve_names[recovery.source] for recovery in plan.from_replicas}
         orders: dict[str, move_request.Premise] = {}
         moved_along: set[str] = set()
@@ -320,7 +318,7 @@ class _MigrationProcedure(Procedure[Premise]):
                 text += ", add their previous --target-storage to" if self.storage_map.pairs else ""
                 yield pvefleet_step(text, TaskCall("guest.migrate", vmids, source))
 
-    def _plan(self, facts: ClusterFacts) -> MigrationPlan:
+    def _plan(self, facts: Cluster) -> MigrationPlan:
         return migration_plan(facts, self.guests, self.to, self.mode, self.accepted)
 
     def _row(self, guest: Migration) -> GuestMove:
@@ -419,7 +417,7 @@ class _MigrationProcedure(Procedure[Premise]):
         )
 
 
-def _hung_task_findings(facts: ClusterFacts, guest: Migration) -> Iterator[Finding]:
+def _hung_task_findings(facts: Cluster, guest: Migration) -> Iterator[Finding]:
     for task in power_tasks.power_tasks(facts, guest.source, guest.vmid)[:1]:
         if (task.age or 0) >= _HUNG_TASK_SECONDS:
             message = f"cannot migrate {TYPE_LABELS[guest.type]} {guest.vmid}: {task.description}"
@@ -437,7 +435,7 @@ def _orders(plan: MigrationPlan) -> tuple[MoveRequest, ...]:
     return tuple(MoveRequest(MIGRATE, migration.ha, migration.target) for migration in plan.migrations if migration.ha)
 
 
-def _with_unread_version(facts: ClusterFacts, guest: Migration, row: GuestMove) -> GuestMove:
+def _with_unread_version(facts: Cluster, guest: Migration, row: GuestMove) -> GuestMove:
     """Return *row* with a note if an unread version keeps the VM's connection states from being migrated."""
     unread = [node for node in (guest.source, guest.target) if not release_of(facts, node)]
     if not (unread and guest.type == "qemu" and guest.running and not guest.ha):
@@ -458,7 +456,7 @@ class Migrate(_MigrationProcedure):
     nothing_to_move: ClassVar[str] = "all selected guests are already on the target node"
     action: ClassVar[str] = "migrate {guests} to {to}"
 
-    def _plan(self, facts: ClusterFacts) -> MigrationPlan:
+    def _plan(self, facts: Cluster) -> MigrationPlan:
         return migration_plan(
             facts, self.guests, self.to, self.mode, self.accepted, with_ha=True, storage_map=self.storage_map
         )
@@ -492,13 +490,13 @@ class Failback(_MigrationProcedure):
     )
     action: ClassVar[str] = "fail back {guests} to {to}"
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         premise = _MigrationProcedure.premise(self, facts)
         # The record of a guest that is still owed a start remains until that start.
         recorded = owed.owed_failbacks(facts).keys() - owed.owed_starts(facts).or_else({}).keys()
         return replace(premise, recorded=tuple(guest.vmid for guest in premise.trips if guest.vmid in recorded))
 
-    def _plan(self, facts: ClusterFacts) -> MigrationPlan:
+    def _plan(self, facts: Cluster) -> MigrationPlan:
         return migration_plan(facts, self.guests, self.to, self.mode, self.accepted, with_ha=True)
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:

@@ -11,7 +11,6 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.decide import why_left_to_ha
 from pvefleet.features.failover.decision import NotMoved
 from pvefleet.features.failover.from_replica import ReplicaRecovery
@@ -26,9 +25,8 @@ from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.migration.destination import Destination, Migration, MigrationMode, destination
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.verdict import first_unmet
 
 
@@ -72,7 +70,7 @@ class MigrationPlan:
 
 @cached_per_facts
 def migration_plan(
-    facts: ClusterFacts,
+    facts: Cluster,
     selector: str,
     to: str,
     mode: MigrationMode,
@@ -88,7 +86,7 @@ def migration_plan(
         accepted: the accepted risks, each as ``CODE:SUBJECT``.
         with_ha: HA may be asked to move HA guests.
     """
-    inventory = guest_inventory(facts)
+    inventory = facts.guest_inventory
     if not inventory.known:
         raise Refused("the guest list could not be read on any node")
     chosen = frozenset(select(parse(selector), selector_scope(facts, inventory)).vmids)
@@ -158,8 +156,8 @@ class Placement:
     doubts: tuple[Doubt, ...] = ()
 
 
-def _is_managed_by_ha(facts: ClusterFacts, guest: Guest) -> bool:
-    ha = build_ha_model(facts)
+def _is_managed_by_ha(facts: Cluster, guest: Guest) -> bool:
+    ha = facts.ha
     return ha.resources.is_read and bool(why_left_to_ha(guest, ha)[0])
 
 
@@ -177,7 +175,7 @@ def open_doubts(fits: Iterable[Fit]) -> tuple[Doubt, ...]:
 
 
 def _place_by_ha_rules(
-    facts: ClusterFacts, guest: Guest, nodes: Iterable[Destination], planned: Mapping[str, str]
+    facts: Cluster, guest: Guest, nodes: Iterable[Destination], planned: Mapping[str, str]
 ) -> Placement:
     """Place an HA guest on a node that its rules allow, given the *planned* target of other HA resources."""
     others = [node for node in nodes if node.to != guest.node]

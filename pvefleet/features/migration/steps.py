@@ -8,7 +8,6 @@ from functools import partial
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.engine.targets import Target
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Reads, Section
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
@@ -20,12 +19,13 @@ from pvefleet.features.guests.steps.pending_imports import STALE_IMPORT_READS, n
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.migration.destination import Migration
 from pvefleet.features.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.runs import detached_tasks as detached
 from pvefleet.model.verdict import Check, CheckWrapper, Verdict, first_unmet
 
 
-def migration_succeeded(facts: ClusterFacts, *, guest: Migration, task: str) -> Verdict:
+def migration_succeeded(facts: Cluster, *, guest: Migration, task: str) -> Verdict:
     """Check that the migration task succeeded. A lock timeout may be retried if it left the guest as it was.
 
     The replication scheduler can take the guest's lock between the gate and the start of the queued task.

@@ -26,9 +26,9 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests import providers
 from pvefleet.features.node_power import power_on_checks, provider_checks
+from pvefleet.model.cluster import Cluster
 
 _ACTIONS = ("status", "on", "off", "cycle")
 
@@ -66,7 +66,7 @@ class _CheckedPlan:
     """A plan to power a node on, and the facts on which it is based."""
 
     report: PowerReport
-    facts: ClusterFacts
+    facts: Cluster
 
 
 def _check_return(
@@ -176,7 +176,7 @@ def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: 
     return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
 
 
-def _refuse_if_needed_again(entry: NodeEntry, facts: ClusterFacts, confirmed: str) -> None:
+def _refuse_if_needed_again(entry: NodeEntry, facts: Cluster, confirmed: str) -> None:
     """Raise Refused if the node has rejoined, or has become necessary for quorum, while the prompt was open."""
     viewers, needed = rules.quorate_viewers(facts, entry), _quorum_loss_reason(facts, entry)
     if rules.power_off_confirmation(entry, viewers, needed) not in (confirmed, entry.name):
@@ -187,14 +187,14 @@ def _refuse_if_needed_again(entry: NodeEntry, facts: ClusterFacts, confirmed: st
         )
 
 
-def _quorum_loss_reason(facts: ClusterFacts, entry: NodeEntry) -> str:
+def _quorum_loss_reason(facts: Cluster, entry: NodeEntry) -> str:
     if not rules.quorate_viewers(facts, entry):
         return ""
     return rules.quorum_loss_reason(facts, entry) or provider_checks.qdevice_loss_reason(facts, entry.name)
 
 
 def _plan_power_off(
-    fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: ClusterFacts, readings: tuple[PowerReading, ...]
+    fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: Cluster, readings: tuple[PowerReading, ...]
 ) -> PowerReport:
     viewers, needed_for_quorum = rules.quorate_viewers(facts, entry), _quorum_loss_reason(facts, entry)
     findings = tuple(

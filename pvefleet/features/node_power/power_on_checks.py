@@ -31,9 +31,9 @@ from pvefleet.engine.journal import run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.run_effects import RunEffect, effect_of
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.standing import cluster_conf
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.replicas.unreplicated import disable_command, displaced_guests, overwrite_cause
@@ -48,7 +48,7 @@ _MAX_CLOCK_SKEW = 300.0
 _POWER_ON = TaskCall("node.power {subject} on")
 
 
-def power_on_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+def power_on_findings(facts: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
     """Yield the findings against powering on *entry*, from *facts* with :data:`READS` and the *known* runs."""
     for run in known.runs:
         effect = effect_of(run)
@@ -87,7 +87,7 @@ def _unknown_run_findings(entry: NodeEntry, known: KnownRuns) -> Iterator[Findin
 # -- The node was removed ----------------------------------------------------------------------------------------------
 
 
-def _removal_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+def _removal_findings(facts: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
     """Yield a finding if the node was removed from the nodelist or has never joined.
 
     The nodelist of a node without quorum may be outdated, so a removal that a run has journaled takes precedence.
@@ -150,7 +150,7 @@ def _last_change(known: KnownRuns, node: str) -> KnownRun | None:
 # -- Quorum was forced without the node --------------------------------------------------------------------------------
 
 
-def _forced_quorum_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+def _forced_quorum_findings(facts: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
     if cluster_conf(facts) is None:
         yield EXPECTED_VOTES_SET_MANUALLY.finding(
             entry.name,
@@ -189,7 +189,7 @@ def _forced_quorum_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownR
     )
 
 
-def _forced_now(facts: ClusterFacts) -> Iterator[str]:
+def _forced_now(facts: Cluster) -> Iterator[str]:
     """Yield each sign that /etc/pve is currently writable without a majority."""
     status, configured = expected.main_quorum_status(facts), expected.configured_votes(facts)
     if status is None or configured is None:
@@ -201,7 +201,7 @@ def _forced_now(facts: ClusterFacts) -> Iterator[str]:
             yield f"{node.name}: pmxcfs is running in local mode"
 
 
-def _forcing_runs(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[str]:
+def _forcing_runs(facts: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[str]:
     """Yield the runs that wrote without a majority, unless the node has reported to the cluster since."""
     unread = {name for name, _ in known.unread}
     if all(node.name in unread for node in facts.responding_nodes):
@@ -221,7 +221,7 @@ def _has_taken_effect(run: KnownRun) -> bool:
     return bool(step_history(run.entries).acted) and run_state(run.entries) is not RunState.UNDONE
 
 
-def last_lrm_update(facts: ClusterFacts, pve_name: str) -> int | None:
+def last_lrm_update(facts: Cluster, pve_name: str) -> int | None:
     """Return when a node last wrote to the cluster's /etc/pve, by its own clock, or None if that is unknown.
 
     Its LRM writes every few seconds, even without HA resources, but only while the node is a quorate member.
@@ -235,7 +235,7 @@ def last_lrm_update(facts: ClusterFacts, pve_name: str) -> int | None:
 # -- Replication would overwrite unreplicated data ---------------------------------------------------------------------
 
 
-def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Finding]:
+def _overwrite_findings(facts: Cluster, entry: NodeEntry) -> Iterator[Finding]:
     """Yield the guests whose unreplicated data on the node a replication or an HA failback would overwrite."""
     unread: dict[str, list[str]] = {}
     at_risk = [guest for guest in displaced_guests(facts, entry.name) if guest.at_risk]

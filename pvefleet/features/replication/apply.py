@@ -14,7 +14,6 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.node_logins import REPLICATION
 from pvefleet.facts.section import Section
@@ -36,7 +35,7 @@ from pvefleet.features.replication.declared_jobs import Declaration, JobChange, 
 from pvefleet.features.replication.delete import job_removal_findings, unreplicated_data_lines
 from pvefleet.features.replication.job_schedule import schedule_findings
 from pvefleet.features.replication.steps import NewJob, OldJob, RemovalMode, create_step, delete_step, update_step
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +84,7 @@ class ApplyJobs(Procedure[ApplyPremise]):
             return Confirmation()
         return Confirmation(f"delete {count(number, 'replica')}")
 
-    def impact(self, premise: ApplyPremise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: ApplyPremise, facts: Cluster) -> tuple[str, ...]:
         """Return the usage of the pools that receive new replicas, and the jobs whose replicas are deleted."""
         view, deleted = replication_jobs.require_quorate_view(facts), {job.id for job in premise.surplus}
         to_create, changed, _ = diff_declared_jobs(facts, view, self.entries)
@@ -101,7 +100,7 @@ class ApplyJobs(Procedure[ApplyPremise]):
             *(line for job in view.jobs if job.id in deleted for line in unreplicated_data_lines(facts, view, job)),
         )
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the findings for each job, and the existing jobs that the file does not declare."""
         view = replication_jobs.quorate_view(facts)
         if view is None:
@@ -128,10 +127,10 @@ class ApplyJobs(Procedure[ApplyPremise]):
             message = f"the file does not declare {count(len(names), 'existing replication job')}"
             yield JOBS_NOT_DECLARED.finding(facts.cluster or "cluster", message, names)
 
-    def premise(self, facts: ClusterFacts) -> ApplyPremise:
+    def premise(self, facts: Cluster) -> ApplyPremise:
         view = replication_jobs.require_quorate_view(facts)
         to_create, changed, undeclared = diff_declared_jobs(facts, view, self.entries)
-        names = node_names(facts)
+        names = facts.names
         with_replica = jobs_with_existing_replica(facts, to_create)
         new = tuple(
             NewJob(place.job, place.target, names.in_cluster(place.target), settings, place.job in with_replica)

@@ -14,7 +14,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.node_logins import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
@@ -32,7 +31,7 @@ from pvefleet.features.guests.replicas.jobs import JobSettings
 from pvefleet.features.guests.steps.copy_estimate import longest_replication
 from pvefleet.features.replication.job_schedule import schedule_findings
 from pvefleet.features.replication.steps import NewJob, create_step
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
 
 
@@ -64,13 +63,13 @@ class CreateJob(Procedure[CreateJobPremise]):
         if outcome.applied and not self.settings.disabled:
             yield remark("The first replication starts within a minute and sends the guest's disks in full")
 
-    def impact(self, premise: CreateJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: CreateJobPremise, facts: Cluster) -> tuple[str, ...]:
         """Return the usage of the target's pools after the first run, and the duration of a long run."""
         source = replication_jobs.require_quorate_view(facts).node_of(self.guest)
         rates = {JobPlace(premise.job.id, source, self.target): self.settings.rate}
         return *usage_lines(facts, rates), *longest_replication(facts, rates)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the problems that would make the job fail, and the times of its next runs."""
         view = replication_jobs.quorate_view(facts)
         if view is None:
@@ -85,7 +84,7 @@ class CreateJob(Procedure[CreateJobPremise]):
                 )
         yield from schedule_findings(view, job, source, self.settings.schedule)
 
-    def premise(self, facts: ClusterFacts) -> CreateJobPremise:
+    def premise(self, facts: Cluster) -> CreateJobPremise:
         """Return the new job with a free ID. Refuse if the guest is on the target or is already replicated to it."""
         view = replication_jobs.require_quorate_view(facts)
         source = replication_jobs.owner_of(view, self.guest)
@@ -102,7 +101,7 @@ class CreateJob(Procedure[CreateJobPremise]):
                     "replication.update changes the job. Show its state", TaskCall("replication.status", self.guest)
                 )
                 raise Refused(message, hint=hint)
-        pve_name = node_names(facts).in_cluster(self.target)
+        pve_name = facts.names.in_cluster(self.target)
         job_id = self._free_job_id(view)
         copied = bool(jobs_with_existing_replica(facts, [JobPlace(job_id, source, self.target)]))
         new_job = NewJob(job_id, self.target, pve_name, self.settings, copied)

@@ -14,11 +14,10 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.replicas.jobs import JobSettings, next_job_id, settings_of
 from pvefleet.features.guests.selector import Lookup, parse
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
 
 
@@ -60,7 +59,7 @@ class JobChange:
 
 
 def diff_declared_jobs(
-    facts: ClusterFacts, view: ReplicationView, entries: Sequence[Declaration]
+    facts: Cluster, view: ReplicationView, entries: Sequence[Declaration]
 ) -> tuple[dict[JobPlace, JobSettings], list[JobChange], list[ReplicationJob]]:
     """Return the jobs to create with their settings, the jobs to change, and the jobs that no entry declares.
 
@@ -92,10 +91,10 @@ def diff_declared_jobs(
 
 
 def _declared_replicas(
-    facts: ClusterFacts, view: ReplicationView, entries: Sequence[Declaration]
+    facts: Cluster, view: ReplicationView, entries: Sequence[Declaration]
 ) -> dict[tuple[int, str], tuple[str, Declaration]]:
     """Return the source node and the entry of each declared replica, by guest and target node."""
-    lookup = Lookup(selector_scope(facts, guest_inventory(facts)))
+    lookup = Lookup(selector_scope(facts, facts.guest_inventory))
     replicas: dict[tuple[int, str], tuple[str, Declaration]] = {}
     for entry in entries:
         unknown = [node for node in entry.nodes if view.nodes is not None and node not in view.nodes]

@@ -13,12 +13,12 @@ from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.replication.steps import OldJob, RemovalMode, delete_step
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target
 from pvefleet.model.replicas.target_only import pool_of, replicated_datasets, target_only_data
 
@@ -70,7 +70,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
             return Confirmation()
         return Confirmation(f"delete the replica of {self.job}")
 
-    def impact(self, premise: DeleteJobPremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: DeleteJobPremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Return what the guest loses with this job."""
         view = replication_jobs.require_quorate_view(facts)
         job = replication_jobs.require_job(view, self.job)
@@ -84,7 +84,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
             *unreplicated_data_lines(facts, view, job),
         )
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield what happens to the replica, and any reason why no node would carry out the removal."""
         view = replication_jobs.quorate_view(facts)
         if view is None:
@@ -97,7 +97,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
             yield from last_copy.findings(facts, last_copy.replicas_of_jobs(view, (self.job,)))
         yield _replica_outcome_finding(facts, view, job, self.how)
 
-    def premise(self, facts: ClusterFacts) -> DeleteJobPremise:
+    def premise(self, facts: Cluster) -> DeleteJobPremise:
         view = replication_jobs.require_quorate_view(facts)
         job = replication_jobs.require_job(view, self.job)
         return DeleteJobPremise(replication_jobs.pvesr_node(view, job.guest), OldJob(self.job, job.disabled))
@@ -118,9 +118,7 @@ _REPLICA_OUTCOMES = {
 """The outcome for the replica and its consequences, for each removal mode."""
 
 
-def _replica_outcome_finding(
-    facts: ClusterFacts, view: ReplicationView, job: ReplicationJob, mode: RemovalMode
-) -> Finding:
+def _replica_outcome_finding(facts: Cluster, view: ReplicationView, job: ReplicationJob, mode: RemovalMode) -> Finding:
     """Return the finding that describes what happens to the job's replica, with its volumes and their sizes."""
     target = effective_target(view, job)
     conf, pool = view.configs.get(job.guest), pool_of(facts, target)
@@ -137,7 +135,7 @@ def _replica_outcome_finding(
     return JOB_REMOVAL_EFFECT.finding(job.id, f"the replica of guest {job.guest} on {target} {outcome}", evidence)
 
 
-def unreplicated_data_lines(facts: ClusterFacts, view: ReplicationView, job: ReplicationJob) -> Iterator[str]:
+def unreplicated_data_lines(facts: Cluster, view: ReplicationView, job: ReplicationJob) -> Iterator[str]:
     """Yield a warning if the replica is more than a copy, as on a node that has returned after a failover."""
     target = effective_target(view, job)
     found = target_only_data(facts, job.id, source=view.node_of(job.guest), target=target) or ()

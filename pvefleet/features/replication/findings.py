@@ -38,7 +38,6 @@ from pvefleet.core.findings.replication import (
 from pvefleet.core.formatting import count, span
 from pvefleet.core.native_errors import without_long_lists
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
@@ -46,6 +45,7 @@ from pvefleet.features.replication.report import JobRow, JobState, NextRun
 from pvefleet.features.replication.rows import try_parse_schedule, why_job_cannot_run
 from pvefleet.features.replication.schedule_description import never_occurs, schedule_pitfalls
 from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target, schedule_of
@@ -96,9 +96,9 @@ _KEEP_DISABLED = (
 )
 
 
-def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationView) -> Iterator[Finding]:
+def file_findings(facts: Cluster, members: Membership, view: ReplicationView) -> Iterator[Finding]:
     """Yield a finding if replication.cfg could not be read, or if its copies differ within a partition."""
-    readings = [(node.name, node[REPLICATION].jobs) for node in facts.responding_nodes if node.has(REPLICATION)]
+    readings = [(node.name, node.replication_jobs) for node in facts.responding_nodes if node.has(REPLICATION)]
     if readings and view.file is None:
         evidence = [f"{name}: {jobs.problem.message}" for name, jobs in readings if jobs.problem]
         subject = facts.cluster or facts.here or "cluster"
@@ -118,7 +118,7 @@ def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationVie
             yield JOBS_DIFFER.finding(facts.cluster or "cluster", message, evidence, node=fewest[0])
 
 
-def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def source_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the replication sources that could not be read, unless a pmxcfs finding already explains that."""
     for node in facts.responding_nodes:
         replication = node.get(REPLICATION)
@@ -207,7 +207,7 @@ def _schedule_findings(view: ReplicationView) -> Iterator[Finding]:
 
 
 def job_findings(
-    facts: ClusterFacts, view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: float | None
+    facts: Cluster, view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: float | None
 ) -> Iterator[Finding]:
     """Yield the problems shown by the job states on the source nodes.
 
@@ -270,7 +270,7 @@ def _is_isolated(view: ReplicationView, node: str) -> bool:
     return any(owner.quorate and node not in (owner.members or ()) for owner in view.owners.values())
 
 
-def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
+def _failure_findings(facts: Cluster, view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
     waiting: dict[str, list[JobRow]] = defaultdict(list)
     for row in rows:
         if row.state is not JobState.FAILING or row.fail_count is None:
@@ -304,7 +304,7 @@ def _failure_findings(facts: ClusterFacts, view: ReplicationView, rows: Sequence
         yield REPLICATION_TARGET_OFFLINE.finding(target, message, evidence, job=jobs[0].job)
 
 
-def _cause(facts: ClusterFacts, row: JobRow) -> Obstacle | None:
+def _cause(facts: Cluster, row: JobRow) -> Obstacle | None:
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.guests.placement.prerequisites import replication_obstacles
 

@@ -3,24 +3,23 @@
 from __future__ import annotations
 
 from pvefleet.core.findings.replication import JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.replication.findings import configuration_findings, file_findings
 from pvefleet.features.replication.report import ConfiguredJob, ReplicationListReport
 from pvefleet.features.replication.rows import try_parse_schedule
 from pvefleet.features.replication.schedule_description import describe_schedule, schedule_pitfalls
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
-from pvefleet.model.replicas.jobs import replication_view, schedule_of
+from pvefleet.model.replicas.jobs import schedule_of
 
 _SHOWN_IN_TABLE = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK})
 """Findings that ``replication.list`` omits because its table already shows the same information."""
 
 
-def replication_list(facts: ClusterFacts) -> ReplicationListReport:
+def replication_list(facts: Cluster) -> ReplicationListReport:
     """Build the ``replication.list`` report: the configured jobs, and problems with their configuration."""
-    members = membership(facts)
-    view = replication_view(facts)
+    members = facts.membership
+    view = facts.replication
     config_findings = [*file_findings(facts, members, view), *configuration_findings(view)]
     findings = [
         *unreachable_node_findings(facts, members),

@@ -5,20 +5,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.core.errors import ExitCode, UsageError
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.replication.log_lines import ended_with_error
 from pvefleet.features.replication.report import LogEnd, LogRow, ReplicationLogReport
 from pvefleet.features.reporting.fields import cluster_name
-from pvefleet.model.replicas.jobs import ReplicationView, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.unread_sources import require_read, timeout_findings
 
 _SHOWN_LINES = 6
 """The number of lines shown per log when the logs of all jobs are printed."""
 
 
-def log_owner(facts: ClusterFacts, job: str) -> str | None:
+def log_owner(facts: Cluster, job: str) -> str | None:
     """Return the node that runs *job*; None if no node does, or if the guest list could not be read."""
-    view = replication_view(facts)
+    view = facts.replication
     known, holders = {configured.id for configured in view.jobs}, _nodes_with_log(view, job)
     if job not in known and not holders:
         require_read(facts, "replication.jobs")
@@ -27,14 +27,12 @@ def log_owner(facts: ClusterFacts, job: str) -> str | None:
     return view.node_of(int(job.partition("-")[0])) or next(iter(holders), None)
 
 
-def replication_log(
-    facts: ClusterFacts, *, job: str = "", full_log: Sequence[str] | None = None
-) -> ReplicationLogReport:
+def replication_log(facts: Cluster, *, job: str = "", full_log: Sequence[str] | None = None) -> ReplicationLogReport:
     """Build the ``replication.log`` report: the last lines of every job's log, or only the log of *job*.
 
     *full_log* is the complete log of that job, if it was read.
     """
-    view = replication_view(facts)
+    view = facts.replication
     names = [configured.id for configured in view.jobs]
     if view.file is None:
         names = sorted({name for owner in view.owners.values() for name in owner.logs or {}})

@@ -19,7 +19,6 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, OnResume, Step, VerificationStep
 from pvefleet.engine.targets import job_targets
 from pvefleet.engine.transfer_watch import Transfers
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.host.services import UNIT_STATES
@@ -40,6 +39,7 @@ from pvefleet.features.guests.steps.diagnosis import replication_diagnosis
 from pvefleet.features.replication import run_checks
 from pvefleet.features.replication.steps import COMMAND_TIMEOUT, READS
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
 from pvefleet.model.services import service_state
 from pvefleet.model.verdict import Check
@@ -77,7 +77,7 @@ class RunJob(Procedure[RunJobPremise]):
     def summary(self) -> str:
         return f"run replication job {self.job} now"
 
-    def impact(self, premise: RunJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: RunJobPremise, facts: Cluster) -> tuple[str, ...]:
         """Return the amount of data that the run sends, and its duration if that is long."""
         job = replication_jobs.require_job(replication_jobs.require_quorate_view(facts), self.job)
         copy = estimate_replication(facts, premise.place, job.rate)
@@ -86,7 +86,7 @@ class RunJob(Procedure[RunJobPremise]):
         duration = f", in {copy.describe_time(copy.seconds)}" if copy.note else ""
         return (f"no downtime; to copy: {' and '.join(parts)}{duration}",)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield why the scheduler would skip the job, or else what the run would overwrite on the target."""
         view = replication_jobs.quorate_view(facts)
         if view is None:
@@ -107,7 +107,7 @@ class RunJob(Procedure[RunJobPremise]):
                 message = f"replication job {job.id} cannot run: {obstacle.why}"
                 yield JOB_CANNOT_RUN_NOW.finding(job.id, message, fix=obstacle.fix)
 
-    def premise(self, facts: ClusterFacts) -> RunJobPremise:
+    def premise(self, facts: Cluster) -> RunJobPremise:
         """Return the job's source and target, and its last run."""
         view = replication_jobs.require_quorate_view(facts)
         place = _place(view, replication_jobs.require_job(view, self.job))
@@ -125,7 +125,7 @@ class RunJob(Procedure[RunJobPremise]):
         yield Lane(tuple(steps))
 
 
-def _scheduler_findings(facts: ClusterFacts, place: JobPlace) -> Iterator[Finding]:
+def _scheduler_findings(facts: Cluster, place: JobPlace) -> Iterator[Finding]:
     """Yield a finding if the scheduler is known to be stopped. ``pvesr schedule-now`` would succeed without effect."""
     state = service_state(facts.node(place.owner), _SCHEDULER).or_none
     if state and not state.is_up:

@@ -11,10 +11,10 @@ from pvefleet.core.findings.jobs import JOB_CANNOT_RUN_NOW
 from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.transfer_watch import STALL_SECONDS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.replication.log_lines import diagnostic_lines, failure_reason
 from pvefleet.features.replication.rows import why_job_cannot_run
-from pvefleet.model.replicas.jobs import JobPlace, Owner, ReplicationView, effective_target, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import JobPlace, Owner, ReplicationView, effective_target
 from pvefleet.model.verdict import MET, Verdict, blocked, unmet
 
 _SCHEDULER_WAIT = 600.0
@@ -77,7 +77,7 @@ def is_replicating(view: ReplicationView, place: JobPlace) -> bool:
     return owner is not None and any(guest == place.guest for guest, _ in owner.running or ())
 
 
-def earlier_runs_have_ended(facts: ClusterFacts, *, place: JobPlace, since: int) -> Verdict:
+def earlier_runs_have_ended(facts: Cluster, *, place: JobPlace, since: int) -> Verdict:
     """Check that no job of the guest is running, or that this job has started again after *since*."""
     owner = _owner(facts, place)
     if owner is None or owner.states is None or owner.running is None:
@@ -101,14 +101,14 @@ def _why_not_started(view: ReplicationView, place: JobPlace) -> Verdict:
     return unmet(f"pvescheduler on {place.owner} has not started job {place.job} yet; it checks once a minute")
 
 
-def run_has_succeeded(facts: ClusterFacts, *, place: JobPlace, since: int) -> Verdict:
+def run_has_succeeded(facts: Cluster, *, place: JobPlace, since: int) -> Verdict:
     """Check that a run that started after *since* has succeeded. Fail permanently if that run failed."""
     owner = _owner(facts, place)
     if owner is None or owner.states is None:
         return unmet(f"the replication state of {place.owner} could not be read")
     state = _state(owner, place)
     if state is None or state.last_try <= since:
-        return _why_not_started(replication_view(facts), place)
+        return _why_not_started(facts.replication, place)
     if state.last_sync > since:
         return MET
     if owner.running is None:
@@ -121,7 +121,7 @@ def run_has_succeeded(facts: ClusterFacts, *, place: JobPlace, since: int) -> Ve
         return Verdict(False, why, final=True, needs_second_poll=True)
     if not state.fail_count:
         return unmet(f"replication job {place.job} has just ended; waiting for its result")
-    why = f"replication job {place.job} failed: {last_failure(replication_view(facts), place)}"
+    why = f"replication job {place.job} failed: {last_failure(facts.replication, place)}"
     # The state is read before the processes. If the run ends in between, the error is still that of an earlier run.
     return Verdict(False, why, final=True, needs_second_poll=True)
 
@@ -131,8 +131,8 @@ def _elapsed(owner: Owner, started_at: float) -> str:
     return span(max(0.0, owner.clock - started_at))
 
 
-def _owner(facts: ClusterFacts, place: JobPlace) -> Owner | None:
-    return replication_view(facts).owners.get(place.owner)
+def _owner(facts: Cluster, place: JobPlace) -> Owner | None:
+    return facts.replication.owners.get(place.owner)
 
 
 def _state(owner: Owner | None, place: JobPlace) -> ReplicationState | None:

@@ -20,7 +20,6 @@ from pvefleet.core.findings.replication import (
     REPLICATION_STATE_UNKNOWN,
     REPLICATION_TARGET_OFFLINE,
 )
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.ha import HA
@@ -32,16 +31,16 @@ from pvefleet.features.replication.findings import configuration_findings, file_
 from pvefleet.features.replication.report import JobRow, JobState, JobStateCount, ReplicationReport, ReplicationSummary
 from pvefleet.features.replication.rows import job_rows
 from pvefleet.features.reporting.fields import common_fields, sort_by_severity
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import Membership, membership
+from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.nodes.health import node_findings
 from pvefleet.model.nodes.reinstalled import reinstalled_nodes
 from pvefleet.model.nodes.separated import separated_nodes
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.quorum.state import corosync_findings, quorum_findings
-from pvefleet.model.replicas.jobs import ReplicationView, effective_target, replication_view
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target
 from pvefleet.model.replicas.unreplicated import power_on_findings
 from pvefleet.model.replicas.unsalvaged import unsalvaged_findings
 
@@ -56,14 +55,14 @@ _CLUSTER_CODE_PREFIXES = ("NOD", "QUO", "COR", "PMX", "CLK", "CLU")
 """Code prefixes of the cluster findings that affect replication."""
 
 
-def replication_summary(facts: ClusterFacts) -> ReplicationSummary:
+def replication_summary(facts: Cluster) -> ReplicationSummary:
     """Return the one-line replication summary for ``cluster.status``."""
-    view = replication_view(facts)
+    view = facts.replication
     return _summary(view, job_rows(view))
 
 
 def replication_findings(
-    facts: ClusterFacts, members: Membership, *, rpo_seconds: float | None = None
+    facts: Cluster, members: Membership, *, rpo_seconds: float | None = None
 ) -> tuple[Finding, ...]:
     """Return the replication findings for ``cluster.status`` and ``cluster.check``.
 
@@ -72,11 +71,11 @@ def replication_findings(
     that HA may choose but where the guest cannot start). *rpo_seconds* is the maximum age of a replica; if it is None,
     the age is not checked.
     """
-    view = replication_view(facts)
+    view = facts.replication
     findings = _findings(facts, members, view, job_rows(view), rpo_seconds)
     explained = set(_CONSEQUENCES)
     if all(
-        node[REPLICATION].jobs.kind is ProblemKind.SKIPPED for node in facts.responding_nodes if node.has(REPLICATION)
+        node.replication_jobs.kind is ProblemKind.SKIPPED for node in facts.responding_nodes if node.has(REPLICATION)
     ):
         explained.add(JOBS_UNKNOWN)
     held = _advice_for_held_jobs(facts)
@@ -89,7 +88,7 @@ def replication_findings(
     )
 
 
-def _advice_for_held_jobs(facts: ClusterFacts) -> dict[str, Fix]:
+def _advice_for_held_jobs(facts: Cluster) -> dict[str, Fix]:
     """Return the fix of the hold for each job that a hold has disabled. Enabling such a job could delete a disk."""
     holds, advice = held_guests(facts).or_else({}), dict[str, Fix]()
     for finding in held_guest_findings(facts) if holds else ():
@@ -99,7 +98,7 @@ def _advice_for_held_jobs(facts: ClusterFacts) -> dict[str, Fix]:
 
 
 def replication_report(
-    facts: ClusterFacts,
+    facts: Cluster,
     selector: Selector | None = None,
     on: Sequence[str] = (),
     *,
@@ -115,8 +114,8 @@ def replication_report(
     from pvefleet.features.guests.listing import match_guests
     from pvefleet.features.guests.selector import ALL_GUESTS
 
-    members = membership(facts)
-    view = replication_view(facts)
+    members = facts.membership
+    view = facts.replication
     rows = job_rows(view)
     findings = _cluster_findings(facts, members)
     wanted = None
@@ -138,7 +137,7 @@ def replication_report(
     )
 
 
-def _cluster_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:
+def _cluster_findings(facts: Cluster, members: Membership) -> list[Finding]:
     """Return the findings about nodes, quorum and clocks that are needed to understand the replication findings."""
     findings = [
         *quorum_findings(facts, members),
@@ -150,14 +149,14 @@ def _cluster_findings(facts: ClusterFacts, members: Membership) -> list[Finding]
 
 
 def _findings(
-    facts: ClusterFacts,
+    facts: Cluster,
     members: Membership,
     view: ReplicationView,
     rows: Sequence[JobRow],
     rpo_seconds: float | None,
     vmids: Collection[int] | None = None,
 ) -> tuple[Finding, ...]:
-    ha = build_ha_model(facts) if any(node.has(HA) for node in facts.responding_nodes) else None
+    ha = facts.ha if facts.has(HA) else None
     power_on = tuple(power_on_findings(facts))
     explained = _explained_by_nodes(facts, view, power_on)
     unsalvaged = {
@@ -183,7 +182,7 @@ def _findings(
 
 
 def _with_rescue_advice(
-    facts: ClusterFacts,
+    facts: Cluster,
     view: ReplicationView,
     findings: Iterable[Finding],
     unsalvaged: Mapping[tuple[int, str], Finding],
@@ -203,9 +202,7 @@ def _with_rescue_advice(
             yield finding
 
 
-def _explained_by_nodes(
-    facts: ClusterFacts, view: ReplicationView, power_on: Sequence[Finding]
-) -> set[tuple[str, str]]:
+def _explained_by_nodes(facts: Cluster, view: ReplicationView, power_on: Sequence[Finding]) -> set[tuple[str, str]]:
     """Return the codes and subjects of the findings that follow from a recovery or a reinstallation.
 
     That cause has its own finding. Their fixes, such as running a job or powering on its target, would contradict it.

@@ -20,7 +20,6 @@ from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.engine.targets import Access, Target, job_targets
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, enabling_loses_no_data
@@ -28,6 +27,7 @@ from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.guests.replicas.jobs import JobSettings
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet
 
@@ -271,9 +271,7 @@ def delete_step(
     )
 
 
-def _passes_or_not_targeted(
-    facts: ClusterFacts, *, checks: tuple[Check, ...], jobs: Sequence[str], node: str
-) -> Verdict:
+def _passes_or_not_targeted(facts: Cluster, *, checks: tuple[Check, ...], jobs: Sequence[str], node: str) -> Verdict:
     """Check that *checks* pass, or that none of *jobs* targets *node*."""
     view = replication_jobs.quorate_view(facts)
     targets_node = view is None or any(job.id in jobs and effective_target(view, job) == node for job in view.jobs)
@@ -286,7 +284,7 @@ def _enable_marked_command(job: str, mark: str, through: str) -> Command:
     return Command(through, argv, COMMAND_TIMEOUT, note=f"pvesr enable {job}, if the job is marked for removal")
 
 
-def _is_enabled_or_removed(facts: ClusterFacts, *, job: str) -> Verdict:
+def _is_enabled_or_removed(facts: Cluster, *, job: str) -> Verdict:
     removed = replication_jobs.jobs_are_removed(facts, jobs=(job,))
     return removed if removed.met else replication_jobs.job_is_enabled(facts, job=job)
 

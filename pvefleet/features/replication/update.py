@@ -16,7 +16,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.features.guests import rescue
@@ -36,7 +35,8 @@ from pvefleet.features.guests.replicas.jobs import JobSettings, settings_of
 from pvefleet.features.guests.steps.copy_estimate import longest_replication
 from pvefleet.features.replication.job_schedule import schedule_findings
 from pvefleet.features.replication.steps import disable_step, enable_step, update_step
-from pvefleet.model.replicas.jobs import JobPlace, effective_target, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import JobPlace, effective_target
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,12 +65,12 @@ class _ChangeJob(Procedure[ChangeJobPremise]):
 
     job: str
 
-    def premise(self, facts: ClusterFacts) -> ChangeJobPremise:
+    def premise(self, facts: Cluster) -> ChangeJobPremise:
         """Return the job's current nodes and settings."""
         return _job_premise(facts, self.job)
 
 
-def _job_premise(facts: ClusterFacts, job_id: str, typed_comment: str = "") -> ChangeJobPremise:
+def _job_premise(facts: Cluster, job_id: str, typed_comment: str = "") -> ChangeJobPremise:
     view = replication_jobs.require_quorate_view(facts)
     job = replication_jobs.require_job(view, job_id)
     if job.remove_job:
@@ -109,10 +109,10 @@ class UpdateJob(_ChangeJob):
     def nothing_to_do_reason(self) -> str:
         return f"replication job {self.job} already has these settings"
 
-    def premise(self, facts: ClusterFacts) -> ChangeJobPremise:
+    def premise(self, facts: Cluster) -> ChangeJobPremise:
         return _job_premise(facts, self.job, self.comment or "")
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the next runs and the pitfalls of the new schedule."""
         view = replication_jobs.quorate_view(facts)
         if view is not None and self.schedule is not None:
@@ -165,7 +165,7 @@ class DisableJob(Procedure[DisableJobsPremise]):
             return f"replication job {self._job_ids[0]} is already disabled"
         return f"replication jobs {listed(self._job_ids)} are already disabled"
 
-    def premise(self, facts: ClusterFacts) -> DisableJobsPremise:
+    def premise(self, facts: Cluster) -> DisableJobsPremise:
         """Return the current nodes and settings of each job."""
         first, *further = (_job_premise(facts, job) for job in self._job_ids)
         return DisableJobsPremise(first.through, first.source, first.target, first.before, tuple(further))
@@ -206,7 +206,7 @@ class EnableJob(_ChangeJob):
     def nothing_to_do_reason(self) -> str:
         return f"replication job {self.job} is already enabled"
 
-    def impact(self, premise: ChangeJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: ChangeJobPremise, facts: Cluster) -> tuple[str, ...]:
         """Return the usage of the target's pools after a full replica, and the duration of a long next run."""
         rates = {JobPlace(self.job, premise.source, premise.target): premise.before.rate}
         return *usage_lines(facts, rates), *longest_replication(facts, rates)
@@ -217,12 +217,12 @@ class EnableJob(_ChangeJob):
         if way_back := _rescue_advice(outcome, {self.job: outcome.premise}):
             yield from way_back
         elif outcome.done and outcome.observe:
-            owner = replication_view(outcome.observe(rescue.READS)).owners.get(place.owner)
+            owner = outcome.observe(rescue.READS).replication.owners.get(place.owner)
             state = owner.states.get(place.key) if owner and owner.states else None
             if owner and state and state.fail_count and place.target in (owner.members or ()):
                 yield suggest(TaskCall("replication.run", self.job))
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield what the next run would or might overwrite on the target, and whether the replica fits there."""
         view = replication_jobs.quorate_view(facts)
         if view is not None:

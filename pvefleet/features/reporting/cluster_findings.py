@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import Membership
 from pvefleet.model.network.isolation import isolation_findings
 from pvefleet.model.network.links import link_findings, link_rows
@@ -14,7 +14,7 @@ from pvefleet.model.quorum.qdevice import qdevice_findings
 from pvefleet.model.quorum.state import corosync_findings, quorum_findings
 
 
-def cluster_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:
+def cluster_findings(facts: Cluster, members: Membership) -> list[Finding]:
     """Return the findings about nodes, corosync and /etc/pve, with causes before their consequences."""
     return [
         *isolation_findings(facts),

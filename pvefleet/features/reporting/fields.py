@@ -22,14 +22,13 @@ from pvefleet.core.findings.quorum import (
     QDEVICE_NOT_RUNNING,
 )
 from pvefleet.core.findings.replication import REPLICATION_STATE_UNKNOWN
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.reporting.saved_copy import for_saved_copy
 from pvefleet.features.reporting.unknown_causes import with_fallback
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.advice.cautions import with_caution
 from pvefleet.model.advice.prerequisites import with_prerequisite
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import reported_guests
-from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.model.nodes.health import invalid_conf_files
 from pvefleet.model.nodes.overload import adjust_for_overload
 from pvefleet.model.nodes.unit_failures import explain_stopped_services
@@ -55,7 +54,7 @@ class CommonFields(TypedDict):
 
 
 def common_fields(
-    facts: ClusterFacts,
+    facts: Cluster,
     findings: Iterable[Finding],
     *,
     nodes_read: int | None = None,
@@ -91,7 +90,7 @@ def common_fields(
         "taken_at": facts.taken_at,
         "here": facts.here,
         # Include the members that hosts.toml does not list.
-        "nodes_total": len({node.name for node in facts.nodes} | {peer.name for peer in membership(facts).peers}),
+        "nodes_total": len({node.name for node in facts.nodes} | {peer.name for peer in facts.membership.peers}),
         "nodes_read": nodes_read,
         "findings": ordered,
         "exit_code": _exit_code(
@@ -102,7 +101,7 @@ def common_fields(
     }
 
 
-def live_state_finding(facts: ClusterFacts) -> Finding:
+def live_state_finding(facts: Cluster) -> Finding:
     """Return the finding that says what a backup or a copy of /etc/pve cannot show."""
     unknown = (
         "quorum, links, services, versions, certificates and the firewall",
@@ -118,7 +117,7 @@ def live_state_finding(facts: ClusterFacts) -> Finding:
     return SOURCE_NOT_RECORDED.finding("file", message, evidence)
 
 
-def _not_recorded_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _not_recorded_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding if the report reads sections that the replayed recording does not contain."""
     if facts.not_recorded:
         message = "the recording does not contain all the data that this report needs"
@@ -138,9 +137,9 @@ def sort_by_severity(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     return tuple(sorted(findings, key=lambda finding: _SEVERITY_ORDER[finding.severity]))
 
 
-def cluster_name(facts: ClusterFacts) -> str:
+def cluster_name(facts: Cluster) -> str:
     """Return the cluster's name from hosts.toml, or else from corosync.conf."""
-    record = newest_corosync_conf(facts)
+    record = facts.corosync_conf
     return facts.cluster or (record.conf.cluster_name if record else "") or ""
 
 

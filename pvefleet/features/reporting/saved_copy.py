@@ -8,10 +8,11 @@ from shlex import quote
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import UNKNOWN_HOST, ClusterFacts
+from pvefleet.facts.cluster_facts import UNKNOWN_HOST
+from pvefleet.model.cluster import Cluster
 
 
-def for_saved_copy(facts: ClusterFacts, finding: Finding) -> Finding:
+def for_saved_copy(facts: Cluster, finding: Finding) -> Finding:
     """Return *finding* with commands that work after ``--offline``. A second call changes nothing."""
     if not facts.saved_copy.path:
         return finding

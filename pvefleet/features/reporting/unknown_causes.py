@@ -15,20 +15,20 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import reported_guests
 
 _REPAIR = manual_step("Repair the fault, or undo the change that caused it")
 _GUESTS = (ObjectKind.VM, ObjectKind.CONTAINER)
 
 
-def with_fallback(facts: ClusterFacts, findings: Sequence[Finding]) -> list[Finding]:
+def with_fallback(facts: Cluster, findings: Sequence[Finding]) -> list[Finding]:
     """Return *findings* with their failing objects, and one finding for each error. A second call changes nothing."""
     located = [_with_failure(facts, finding) for finding in findings]
     return [_with_more_than_a_repetition(finding) for finding in _merge_same_errors(located)]
 
 
-def _with_failure(facts: ClusterFacts, finding: Finding) -> Finding:
+def _with_failure(facts: Cluster, finding: Finding) -> Finding:
     """Derive the failing object from the subject, unless the check has described it."""
     if finding.failure is None or finding.failure.nodes:
         return finding

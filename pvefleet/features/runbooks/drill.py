@@ -24,7 +24,6 @@ from pvefleet.core.storage.types import is_sharing_unknown
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.backup.trials import RESTORE_TESTS, TrialOutcome, TrialResult
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -33,7 +32,7 @@ from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.failover.decide import cluster_storages, cluster_time, decide_default_failover
+from pvefleet.features.failover.decide import cluster_time, decide_default_failover
 from pvefleet.features.failover.decision import NotMoved, Relocated
 from pvefleet.features.failover.forecast import later_start_obstacles
 from pvefleet.features.failover.start_steps import failover_waves
@@ -62,15 +61,13 @@ from pvefleet.features.runbooks.drill_fixes import BACKUP_TOO_OLD, BLOCKER_FIXES
 from pvefleet.features.runbooks.drill_providers import StorageLoss, drill_with_providers
 from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, RestoreTest
 from pvefleet.features.runbooks.ha_predictions import predict_ha_guests
-from pvefleet.features.runbooks.values import nodes_with_unread_pools, pool_failures
+from pvefleet.features.runbooks.values import nodes_with_unread_pools
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import membership, quorate_nodes
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.quorum.timers import cluster_timers
-from pvefleet.model.replicas.jobs import ReplicationView, effective_target, replication_view
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target
 
 DRILL_SECTIONS = (
     *(GUESTS, GUEST_CONFIGS, REPLICATION, HA, BLACK_BOX),
@@ -102,7 +99,7 @@ class Objectives:
 
 
 def predict_recovery(
-    facts: ClusterFacts,
+    facts: Cluster,
     lost: str,
     objectives: Objectives,
     history: Mapping[int, PastRecovery],
@@ -112,8 +109,8 @@ def predict_recovery(
 
     *foreign_storages* have the backups of other clusters, in which a VMID denotes another guest.
     """
-    findings = [*unreachable_node_findings(facts, membership(facts)), *unread_findings(facts)]
-    guests = [guest for guest in guest_inventory(facts).guests if guest.outside is None and needs_recovery(guest)]
+    findings = [*unreachable_node_findings(facts, facts.membership), *unread_findings(facts)]
+    guests = [guest for guest in facts.guests if guest.outside is None and needs_recovery(guest)]
     tests = {guest.vmid: last_conclusive_test(facts, guest) for guest in guests}
     rows: list[GuestDrill] = []
     doubts: dict[int, Sequence[Doubt]] = {}
@@ -130,7 +127,7 @@ def predict_recovery(
         node_rows = drill_with_providers(facts, node, partial(_drill_node, facts, node, own, doubts, foreign_storages))
         rows += [with_restore_test(_with_history(row, history.get(row.vmid)), tests[row.vmid]) for row in node_rows]
     findings += host_tuning_findings(facts, {row.vmid: row.target for row in rows})
-    view = replication_view(facts)
+    view = facts.replication
     # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
     sources_not_recorded = any(finding.code == SOURCE_NOT_RECORDED for finding in findings)
     findings += () if sources_not_recorded else doubt_findings(doubts, report=True)
@@ -157,10 +154,10 @@ def estimated_restore_seconds(size: int) -> int:
     return _RESTORE_OVERHEAD + round(size / _RESTORE_RATE)
 
 
-def unread_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def unread_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each ZFS listing, backup listing and record of restore tests that could not be read."""
     for node in facts.responding_nodes:
-        yield from unread_source_findings(node, pool_failures(node))
+        yield from unread_source_findings(node, node.zfs_failures)
         yield from unread_source_findings(node, (node[BACKUPS],) if node.has(BACKUPS) else ())
         yield from unread_source_findings(node, (tests,) if (tests := node.get(RESTORE_TESTS)) else ())
         if node[BACKUPS].or_none and (unread_storages := ", ".join(node[BACKUPS].value.unread)):
@@ -168,17 +165,17 @@ def unread_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield kinds.BACKUPS_UNREAD.finding(node.name, message)
 
 
-def _why_unpredictable(facts: ClusterFacts) -> str:
+def _why_unpredictable(facts: Cluster) -> str:
     """Return the unread source on which the recovery of every guest depends, or an empty string."""
-    if cluster_storages(facts) is None:
+    if not facts.storages_for_change.is_read:
         return "storage.cfg could not be read"
     if not facts.is_config_only:
-        return "" if quorate_nodes(facts) else "no quorate node could be read"
-    view = replication_view(facts)
+        return "" if facts.quorate_nodes else "no quorate node could be read"
+    view = facts.replication
     files = {
         "corosync.conf": view.nodes,
         "replication.cfg": view.file,
-        "ha/resources.cfg": build_ha_model(facts).resources.or_none,
+        "ha/resources.cfg": facts.ha.resources.or_none,
     }
     return next((f"{name} could not be read" for name, content in files.items() if content is None), "")
 
@@ -194,7 +191,7 @@ def _why_storage_is_unknown(guest: Guest, storages: Mapping[str, Storage]) -> st
 
 
 def _drill_node(
-    facts: ClusterFacts,
+    facts: Cluster,
     node: str,
     guests: Sequence[Guest],
     doubts: dict[int, Sequence[Doubt]],
@@ -207,17 +204,17 @@ def _drill_node(
             GuestDrill(guest.vmid, guest.name or "", node, DrillMethod.UNKNOWN, obstacles=(reason,)) for guest in guests
         )
         return
-    storages, now = cluster_storages(facts) or {}, int(cluster_time(facts))
+    storages, now = facts.storages_for_change.or_else({}), int(cluster_time(facts))
     decision = decide_default_failover(facts, node)
     going, staying = _start_times(facts, decision.going), {guest.vmid: guest for guest in decision.staying}
     predictions = predict_ha_guests(facts, node)
     backups = remaining_backups(facts, node, foreign_storages, loss)
     lost_backups = newest_backups(facts, excluded_storages=foreign_storages) if loss.lost else {}
     doubts.update(decision.doubts)
-    manager = build_ha_model(facts).manager
+    manager = facts.ha.manager
     ha_seconds = _HA_SECONDS_CRM_LOST if manager and manager.master_node == node else _HA_SECONDS
     undecided = undecided_targets(facts, {node})
-    nodes = membership(facts).peers if facts.is_config_only else facts.responding_nodes
+    nodes = facts.membership.peers if facts.is_config_only else facts.responding_nodes
     others = [target_node(facts, other.name) for other in nodes if other.name != node]
     for guest in guests:
         row = GuestDrill(guest.vmid, guest.name or "", node, DrillMethod.NONE)
@@ -253,7 +250,7 @@ def _drill_node(
             reasons = loss.describe([lost_backups[guest.vmid][1].storage])
             row = replace(row, obstacles=(*row.obstacles, *(f"backup {reason}" for reason in reasons)))
         if facts.is_config_only:
-            yield _without_times(replication_view(facts), row)
+            yield _without_times(facts.replication, row)
         elif row.way in (DrillMethod.NONE, DrillMethod.UNKNOWN):
             yield row
         else:
@@ -268,8 +265,8 @@ def _without_times(view: ReplicationView, row: GuestDrill) -> GuestDrill:
     return replace(row, recovery_seconds=None)
 
 
-def _restored_row(facts: ClusterFacts, guest: Guest, source: BackupSource) -> GuestDrill:
-    obstacles, resources = tuple(restore_obstacles(facts, guest, source)), build_ha_model(facts).resources.or_none
+def _restored_row(facts: Cluster, guest: Guest, source: BackupSource) -> GuestDrill:
+    obstacles, resources = tuple(restore_obstacles(facts, guest, source)), facts.ha.resources.or_none
     row = GuestDrill(guest.vmid, guest.name or "", guest.node, DrillMethod.BACKUP, obstacles=obstacles)
     if (backup := source.newest) is None:
         return row
@@ -282,7 +279,7 @@ def _restored_row(facts: ClusterFacts, guest: Guest, source: BackupSource) -> Gu
     return replace(row, target=source.readers[0], moment=backup.taken, backup=backup.volid, recovery_seconds=seconds)
 
 
-def _start_times(facts: ClusterFacts, going: Sequence[Relocated]) -> dict[int, tuple[Relocated, int]]:
+def _start_times(facts: Cluster, going: Sequence[Relocated]) -> dict[int, tuple[Relocated, int]]:
     """Return the guests that a failover moves, in start order, each with the seconds until it is started."""
     timers = cluster_timers(facts)
     seconds = round(timers.node_loss if timers else 0) + _CONFIRM_AND_MOVE_SECONDS
@@ -297,7 +294,7 @@ def _start_times(facts: ClusterFacts, going: Sequence[Relocated]) -> dict[int, t
 
 
 def _unmoved_guest_row(
-    facts: ClusterFacts,
+    facts: Cluster,
     row: GuestDrill,
     guest_needs: Needs,
     not_moved: NotMoved,

@@ -10,14 +10,12 @@ from dataclasses import dataclass
 
 from pvefleet.core.storage.types import is_shared
 from pvefleet.facts.backup.backups import BACKUPS, RestorePoint, Verification
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.failover.forecast import start_obstacles
 from pvefleet.features.guests.backup.backups import disks_outside_backup, job_coverage, newest_backups
 from pvefleet.features.guests.placement.fit import Need
 from pvefleet.features.runbooks.drill_providers import StorageLoss
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.membership import membership
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.volumes import local_disks
 
 
@@ -35,7 +33,7 @@ class BackupSource:
 
 
 def remaining_backups(
-    facts: ClusterFacts, node: str, foreign_storages: Collection[str], loss: StorageLoss
+    facts: Cluster, node: str, foreign_storages: Collection[str], loss: StorageLoss
 ) -> dict[int, BackupSource]:
     """Return the best backup by VMID. A backup on a doubtful storage counts only if there is no other."""
     excluded = loss.lost.union(foreign_storages)
@@ -48,7 +46,7 @@ def remaining_backups(
     return backups
 
 
-def _listed_backups(facts: ClusterFacts, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
+def _listed_backups(facts: Cluster, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
     newest = newest_backups(facts, excluded_node=node, excluded_storages=excluded)
     return {
         vmid: BackupSource(point.storage, tuple(name for name in point.nodes if name != node), point)
@@ -56,10 +54,10 @@ def _listed_backups(facts: ClusterFacts, node: str, excluded: Collection[str]) -
     }
 
 
-def _job_targets(facts: ClusterFacts, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
-    others = [peer.name for peer in membership(facts).peers if peer.name != node]
+def _job_targets(facts: Cluster, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
+    others = [peer.name for peer in facts.membership.peers if peer.name != node]
     sources = {}
-    for storage in replication_view(facts).storages.or_else({}).values():
+    for storage in facts.storages.or_else({}).values():
         readers = tuple(name for name in others if not storage.nodes or name in storage.nodes)
         if readers and is_shared(storage) and storage.id not in excluded:
             problem = f"backup storage {storage.id} is disabled" if storage.disabled else ""
@@ -71,7 +69,7 @@ def _job_targets(facts: ClusterFacts, node: str, excluded: Collection[str]) -> d
     }
 
 
-def why_backups_are_unknown(facts: ClusterFacts, guest: Guest, loss: StorageLoss) -> tuple[str, ...]:
+def why_backups_are_unknown(facts: Cluster, guest: Guest, loss: StorageLoss) -> tuple[str, ...]:
     """Return why a guest without a remaining backup is not known to be lost; empty if all backups were listed."""
     if not facts.is_config_only:
         listings = (node.get(BACKUPS) for node in facts.nodes if node.name != guest.node)
@@ -84,7 +82,7 @@ def why_backups_are_unknown(facts: ClusterFacts, guest: Guest, loss: StorageLoss
     return (*lost, *coverage.problems) or (no_job,)
 
 
-def restore_obstacles(facts: ClusterFacts, guest: Guest, backup: BackupSource) -> Iterator[str]:
+def restore_obstacles(facts: Cluster, guest: Guest, backup: BackupSource) -> Iterator[str]:
     """Yield what a restore would lack after the loss of the guest's node, judged by its present configuration."""
     skipped = disks_outside_backup(guest)
     if skipped:

@@ -28,7 +28,6 @@ from pvefleet.features.runbooks import drill as analysis
 from pvefleet.features.runbooks.drill_report import DrillReport
 from pvefleet.features.runbooks.drill_site import predict_site_recovery
 from pvefleet.features.runbooks.recovery_history_command import last_failovers, last_rehearsals
-from pvefleet.model.membership import membership
 from pvefleet.transport.fanout import start_in_background
 
 
@@ -47,7 +46,7 @@ def run_drill(
     """
     names, key = [entry.name for entry in fleet.entries], node_key(lost, fleet.entries)
     if is_config_only := bool(fleet.offline and fleet.offline.is_config_only):
-        names = [peer.name for peer in membership(fleet.facts()).peers] or names
+        names = [peer.name for peer in fleet.facts().membership.peers] or names
     has_site_options = bool(backups or storages or bridges or config_backup)
     site = "" if key in names else lost.removeprefix("@")
     if site and (site != lost or has_site_options or site in (fleet.cluster, *fleet.other_cluster_names)):

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.providers import Outage, outage_of
 from pvefleet.features.runbooks.drill_report import DrillMethod, GuestDrill
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 _MOVED = (DrillMethod.HA, DrillMethod.FAILOVER)
@@ -55,7 +55,7 @@ class StorageLoss:
 
 
 def drill_with_providers(
-    facts: ClusterFacts, node: str, predict: Callable[[StorageLoss], Iterable[GuestDrill]]
+    facts: Cluster, node: str, predict: Callable[[StorageLoss], Iterable[GuestDrill]]
 ) -> list[GuestDrill]:
     """Return the rows that *predict* yields for the loss of *node*.
 

@@ -18,7 +18,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.objectives import GuestObjectives
 from pvefleet.facts.backup.backups import RESTORE_POINTS
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.guests.backup.restore_tests import last_test_of_config
 from pvefleet.features.guests.placement.node_fit import can_start
@@ -34,22 +33,20 @@ from pvefleet.features.runbooks import drill
 from pvefleet.features.runbooks import drill_fixes as fixes
 from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, GuestListSource, LostSite
 from pvefleet.features.status.guest_objectives import checked_guests
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.membership import cluster_nodes, membership
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
-from pvefleet.model.replicas.jobs import replication_view
 
 _LOCATION = ("server", "port", "datastore", "namespace", "export", "share", "subdir")
 """The options that say where a network storage keeps its backups."""
 
 
 def predict_site_recovery(
-    facts: ClusterFacts,
+    facts: Cluster,
     options: RestoreOptions,
-    search: tuple[ClusterFacts, Choice] | None,
-    source_guests: ClusterFacts | None,
+    search: tuple[Cluster, Choice] | None,
+    source_guests: Cluster | None,
     objectives: GuestObjectives,
 ) -> DrillReport:
     """Return the drill for the loss of the cluster ``options.source``.
@@ -72,7 +69,7 @@ def predict_site_recovery(
     )
 
 
-def _lost_site(storage: str, source_guests: ClusterFacts | None) -> LostSite:
+def _lost_site(storage: str, source_guests: Cluster | None) -> LostSite:
     if source_guests is None:
         return LostSite(storage, GuestListSource.BACKUPS)
     # A configuration backup is the view of the one node that made it.
@@ -85,16 +82,16 @@ class _SiteDrill:
 
     def __init__(
         self,
-        facts: ClusterFacts,
+        facts: Cluster,
         options: RestoreOptions,
-        source_guests: ClusterFacts | None,
+        source_guests: Cluster | None,
         objectives: GuestObjectives,
     ) -> None:
         assert options.source is not None
         self._facts, self._options, self._rpo = facts, options, objectives.backup_rpo_seconds
-        self.source, self._view = options.source, replication_view(facts)
+        self.source, self._view = options.source, facts.replication
         self._is_source_known = source_guests is not None
-        self._guests = guests_by_vmid(source_guests) if source_guests else {}
+        self._guests = source_guests.guests_by_vmid if source_guests else {}
         self._omitted = _guests_without_objective(source_guests, objectives.backup_exempt) if source_guests else set()
         self._names: dict[str, PlaceholderValue] = {
             "here": facts.cluster,
@@ -105,7 +102,7 @@ class _SiteDrill:
         }
         self.findings: list[Finding] = []
 
-    def predict(self, search: tuple[ClusterFacts, Choice] | None) -> list[GuestDrill]:
+    def predict(self, search: tuple[Cluster, Choice] | None) -> list[GuestDrill]:
         """Return the rows, and add the findings."""
         self.findings += (*_standby_findings(self._facts), *self._shared_storage_findings())
         if not self._is_source_known:
@@ -170,7 +167,7 @@ class _SiteDrill:
     def _unknown_rows(self) -> list[GuestDrill]:
         return [self._row(vmid, DrillMethod.UNKNOWN) for vmid in sorted(self._guests.keys() - self._omitted)]
 
-    def _check_listing(self, listing: ClusterFacts) -> bool:
+    def _check_listing(self, listing: Cluster) -> bool:
         """Return whether all backups of the other cluster were listed, and add a finding for each gap."""
         storage = self.source.backups
         values = (value for node in listing.responding_nodes if (value := node[RESTORE_POINTS].or_none))
@@ -232,7 +229,7 @@ class _SiteDrill:
         return obstacles
 
     def _blocked_row(
-        self, listing: ClusterFacts, vmid: int, backup: ChosenBackup | None, decision: Decision, *, is_listed: bool
+        self, listing: Cluster, vmid: int, backup: ChosenBackup | None, decision: Decision, *, is_listed: bool
     ) -> GuestDrill:
         code = decision.blocked[vmid].code
         if code == guest_restore.NO_BACKUP and not is_listed:
@@ -257,7 +254,7 @@ class _SiteDrill:
 
     def _shared_storage_findings(self) -> Iterator[Finding]:
         """Yield a finding for each enabled backup job of the standby that writes to the other cluster's backups."""
-        readers = [node for node in cluster_nodes(self._facts) if node[BACKUP_JOBS].is_read]
+        readers = [node for node in self._facts.deciding_nodes if node[BACKUP_JOBS].is_read]
         storages, theirs = self._view.storages.or_else({}), self.source.backups
         for job in readers[0][BACKUP_JOBS].or_else(()) if readers else ():
             if job.enabled and job.storage and _location(storages, job.storage) == _location(storages, theirs):
@@ -277,16 +274,16 @@ def _location(storages: Mapping[str, Storage], name: str) -> tuple[str | None, .
     return (storage.type, storage.get("content-dirs"), *map(storage.get, keys))
 
 
-def _standby_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    yield from unreachable_node_findings(facts, membership(facts))
+def _standby_findings(facts: Cluster) -> Iterator[Finding]:
+    yield from unreachable_node_findings(facts, facts.membership)
     yield from drill.unread_findings(facts)
     for node in facts.responding_nodes:
         yield from unread_source_findings(node, (node[BACKUP_JOBS],))
 
 
-def _guests_without_objective(source_guests: ClusterFacts, exempt: str) -> set[int]:
+def _guests_without_objective(source_guests: Cluster, exempt: str) -> set[int]:
     """Return the templates, the guests of restore tests, and the guests that the selector *exempt* matches."""
-    inventory = guest_inventory(source_guests)
+    inventory = source_guests.guest_inventory
     # If the pools are unknown, so are the exempt guests.
     selector = "" if inventory.pools is None else exempt
     checked = {guest.vmid for guest in checked_guests(source_guests, selector, "", BACKUP_EXEMPTION_IGNORED)[0]}

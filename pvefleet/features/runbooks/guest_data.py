@@ -6,11 +6,9 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.backup.backups import newest_backups
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 
 _DISK_KEY = re.compile(r"(?:ide|sata|scsi|virtio)[0-9]+|rootfs")
 _GUEST_VOLUME = re.compile(r"(?P<parent>.+)/(?P<name>(?:vm|subvol)-(?P<vmid>[0-9]+)-[^/]+)")
@@ -24,17 +22,17 @@ def disk_storage(conf: GuestConf, storages: Collection[str]) -> str:
 
 
 @cached_per_facts
-def zfs_volumes(facts: ClusterFacts) -> Mapping[int, Sequence[tuple[str, str, str]]]:
+def zfs_volumes(facts: Cluster) -> Mapping[int, Sequence[tuple[str, str, str]]]:
     """Return the node, parent dataset and name of each volume by VMID, except base images, which clones refer to."""
     volumes: dict[int, list[tuple[str, str, str]]] = {}
     for node in facts.responding_nodes:
-        for dataset in node[ZFS].datasets.or_else(()):
+        for dataset in node.zfs_datasets.or_else(()):
             if match := _GUEST_VOLUME.fullmatch(dataset.name):
                 volumes.setdefault(int(match["vmid"]), []).append((node.name, match["parent"], match["name"]))
     return volumes
 
 
-def backup_to_restore(facts: ClusterFacts, vmid: int, preferred_node: str) -> tuple[str, str]:
+def backup_to_restore(facts: Cluster, vmid: int, preferred_node: str) -> tuple[str, str]:
     """Return a node that can read the guest's newest backup, and that backup's volume ID; empty without a backup."""
     if vmid not in _newest_backups(facts):
         return "", ""
@@ -42,6 +40,6 @@ def backup_to_restore(facts: ClusterFacts, vmid: int, preferred_node: str) -> tu
     return (preferred_node if preferred_node in point.nodes else node), point.volid
 
 
-def deleted_vmids(facts: ClusterFacts) -> list[int]:
+def deleted_vmids(facts: Cluster) -> list[int]:
     """Return the VMIDs that have a backup, but no configuration on any node."""
-    return sorted(_newest_backups(facts).keys() - {guest.vmid for guest in guest_inventory(facts).guests})
+    return sorted(_newest_backups(facts).keys() - {guest.vmid for guest in facts.guests})

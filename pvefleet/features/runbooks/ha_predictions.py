@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pvefleet.core.errors import Refused
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.ha.what_if import Scenario, simulate_scenario
 from pvefleet.features.ha.what_if_report import GuestForecast
+from pvefleet.model.cluster import Cluster
 
 
-def predict_ha_guests(facts: ClusterFacts, node: str, *, drained: bool = False) -> Mapping[int, GuestForecast]:
+def predict_ha_guests(facts: Cluster, node: str, *, drained: bool = False) -> Mapping[int, GuestForecast]:
     """Return the prediction for each HA guest of *node* by VMID. The result is empty if no prediction is possible."""
     try:
         report = simulate_scenario(facts, Scenario(drained=(node,)) if drained else Scenario(lost=(node,)))

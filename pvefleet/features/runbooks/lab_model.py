@@ -14,15 +14,12 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import count
 from pvefleet.core.storage.types import is_local_zfs, is_shared
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.ceph import health as ceph_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.membership import membership, newest_corosync_conf
-from pvefleet.model.names import node_names
+from pvefleet.model.ha.state import HaModel
 from pvefleet.model.nodes.releases import pve_release
-from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.jobs import effective_target
 
 LabRequest = tuple[str, ...]
 """A request to the lab, such as ``("shell", NODE, TEXT)`` or ``("kill", NODE)``."""
@@ -49,23 +46,19 @@ class LabModel:
     differences: tuple[str, ...]
 
 
-def model_lab(facts: ClusterFacts) -> LabModel:
+def model_lab(facts: Cluster) -> LabModel:
     """Return a lab that models the cluster with all nodes up. *facts* must have the sections that a runbook reads."""
-    record, replication = newest_corosync_conf(facts), replication_view(facts)
+    record, replication = facts.corosync_conf, facts.replication
     if record is None or not replication.storages.is_read:
         message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
         raise Refused(message, hint=pvefleet_step("check the cluster", TaskCall("cluster.status")))
-    names = node_names(facts)
-    pve_names = {peer.name: names.in_cluster(peer.name) for peer in membership(facts).peers}
+    names = facts.names
+    pve_names = {peer.name: names.in_cluster(peer.name) for peer in facts.membership.peers}
     first, links = (
         next(iter(pve_names.values())),
         len({link for node in record.conf.nodes for link, _ in node.addresses}),
     )
-    guests = [
-        guest
-        for guest in guest_inventory(facts).guests
-        if guest.outside is None and guest.node in pve_names and guest.conf
-    ]
+    guests = [guest for guest in facts.guests if guest.outside is None and guest.node in pve_names and guest.conf]
     storages = "".join(_storage_section(storage) for storage in replication.storages.value.values())
     orders: list[LabRequest] = [("shell", first, "cat >/etc/pve/storage.cfg", storages)]
     orders += [("qdevice",)] if record.conf.qdevice else []
@@ -83,7 +76,7 @@ def model_lab(facts: ClusterFacts) -> LabModel:
             for text in (shlex.join((*create, *schedule)), _REPLICATE.format(job=job.id))
         ]
         orders += [("shell", first, f"pvesr disable {job.id}")] if job.disabled else []
-    ha = build_ha_model(facts)
+    ha = facts.ha
     orders += [
         ("shell", first, f"cat >/etc/pve/ha/{name}.cfg", text)
         for name, text in _ha_files(ha, pve_names).items()
@@ -111,7 +104,7 @@ def model_lab(facts: ClusterFacts) -> LabModel:
     return LabModel(spec | {"pve": pve, "guests": 0}, tuple(orders), tuple(differences))
 
 
-def _osds_per_node(facts: ClusterFacts) -> int:
+def _osds_per_node(facts: Cluster) -> int:
     """Return the number of OSDs for each node of the lab, or 0 if the cluster has no Ceph."""
     names = [node.name for node in facts.responding_nodes if ceph_health.runs_ceph_daemons(facts, node.name)]
     counts = [len(daemons.osds) for name in names if (daemons := ceph_health.ceph_daemons_of(facts, name))]

@@ -13,7 +13,6 @@ from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_traits import traits_of
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.runbooks.checks import CHECK
 from pvefleet.features.runbooks.filled import FilledRunbook, FilledStep, NativeCommand, split_cluster_option
 from pvefleet.features.runbooks.filling import PROGRAMS, applies_to_cluster, fill_runbook, templates_for
@@ -21,6 +20,7 @@ from pvefleet.features.runbooks.parameters import resolve_parameters
 from pvefleet.features.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.features.runbooks.templates import lines_with_quoted_values
 from pvefleet.features.runbooks.values import GuestValue, JobValue, cluster_values
+from pvefleet.model.cluster import Cluster
 
 OptionParser = Callable[[Sequence[str]], Mapping[str, Any]]
 """Parses a pvefleet command line and returns its options, or raises UsageError."""
@@ -47,7 +47,7 @@ ShellChecker = Callable[[Collection[str]], Iterable[ShellWarning]]
 
 def sample_values(cluster: str, entries: Sequence[NodeEntry]) -> dict[str, Any]:
     """Return template values from hosts.toml, with placeholder guests on each node so that guest loops are rendered."""
-    values: dict[str, Any] = cluster_values(ClusterFacts(cluster, "", ()), entries)
+    values: dict[str, Any] = cluster_values(Cluster(cluster, "", ()), entries)
     for node in values["nodes"]:
         vm = GuestValue("VMID", node, running=True, onboot=True, datasets=("DATASET",), half_snapshots=("NAME",))
         node.guests += [vm, GuestValue("CTID", node, container=True, running=True, ha=True)]

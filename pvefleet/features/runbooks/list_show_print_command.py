@@ -12,7 +12,6 @@ from pvefleet.core.errors import Refused, SourceUnread, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
 from pvefleet.facts.backup.backups import BACKUPS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.reporting.fields import cluster_name, common_fields, sort_by_severity
 from pvefleet.features.runbooks import matching
@@ -28,6 +27,7 @@ from pvefleet.features.runbooks.unread_sources import timeout_findings, unread_f
 from pvefleet.features.runbooks.values import nodes_with_unread_pools, unread_config_files
 from pvefleet.features.status.check_command import run_checks
 from pvefleet.features.wizards.command import wizard_language
+from pvefleet.model.cluster import Cluster
 
 _MAX_LISTED = 8
 
@@ -56,7 +56,7 @@ class RunbookContext:
 
     runbook: Runbook
     given: Mapping[str, str]
-    facts: ClusterFacts
+    facts: Cluster
     findings: Sequence[Finding]
     templates: Templates
     accept: Sequence[str] = ()

@@ -13,7 +13,6 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.standby import GUESTS_TAKEN_OVER
 from pvefleet.core.inventory import Standby
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.backup.other_site import SiteGuests
 from pvefleet.features.recovery.guest_restore.archive_command import read_archive_configs
@@ -33,9 +32,10 @@ from pvefleet.features.status.other_sites import (
     standby_findings,
     taken_over_guests,
 )
+from pvefleet.model.cluster import Cluster
 
 
-def values_with_sites(fleet: Fleet, facts: ClusterFacts) -> dict[str, Any]:
+def values_with_sites(fleet: Fleet, facts: Cluster) -> dict[str, Any]:
     """Return the template values. Another cluster and its backups are read only if a template asks for its guests."""
     values: dict[str, Any] = cluster_values(facts, fleet.entries)
     tables = {table.source: table for table in fleet.standby_tables}
@@ -48,7 +48,7 @@ def values_with_sites(fleet: Fleet, facts: ClusterFacts) -> dict[str, Any]:
     return values
 
 
-def site_findings(fleet: Fleet, facts: ClusterFacts) -> Iterator[Finding]:
+def site_findings(fleet: Fleet, facts: Cluster) -> Iterator[Finding]:
     """Yield the findings about a site that does not respond, and about the guests that were taken over from one."""
     is_live = not (fleet.replay or fleet.offline)
     standbys = other_clusters.read_standbys(fleet) if is_live and is_silent(facts) else ()
@@ -68,7 +68,7 @@ def site_findings(fleet: Fleet, facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _read_restores(
-    fleet: Fleet, facts: ClusterFacts, values: Mapping[str, Any], site: str, query: SiteQuery
+    fleet: Fleet, facts: Cluster, values: Mapping[str, Any], site: str, query: SiteQuery
 ) -> SiteRestores:
     source = parse_source(
         fleet,
@@ -102,7 +102,7 @@ def _read_restores(
     return SiteRestores([replace(guest, _originals=originals) for guest in ordered], problems)
 
 
-def _choose_backups(fleet: Fleet, facts: ClusterFacts, source: Standby, query: SiteQuery) -> Choice:
+def _choose_backups(fleet: Fleet, facts: Cluster, source: Standby, query: SiteQuery) -> Choice:
     """Return the backups that ``guest.restore --from`` would choose now, without the mappings."""
     if fleet.replay or fleet.offline or not facts.responding_nodes:
         return Choice()

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field, replace
 from parsers.guest_conf import GuestConf
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry, Standby
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup import other_site
 from pvefleet.features.guests.backup.restore_tests import guest_identity
 from pvefleet.features.guests.owed import held_guests
@@ -20,8 +19,8 @@ from pvefleet.features.recovery.guest_restore.originals import detached_disks
 from pvefleet.features.recovery.guest_restore.placement import needs_after_restore, target_storage
 from pvefleet.features.recovery.guest_restore.takeover import mapped_backup
 from pvefleet.features.runbooks.values import GuestValue, NodeValue
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
 
 NONE = "none"
 """The value of a parameter with an empty list. A parameter cannot be empty."""
@@ -151,7 +150,7 @@ def _items(text: str) -> tuple[str, ...]:
     return () if text == NONE else tuple(item.strip() for item in text.split(","))
 
 
-def site_value(facts: ClusterFacts, table: Standby, entries: Sequence[NodeEntry]) -> SiteValue:
+def site_value(facts: Cluster, table: Standby, entries: Sequence[NodeEntry]) -> SiteValue:
     """Return the cluster ``table.source``, whose nodes are *entries*. *facts* are those of this cluster."""
     taken, held = recorded_guests(facts, table.source), held_guests(facts).or_else({})
     running = other_site.SiteGuests(facts).by_vmid if taken else {}
@@ -172,9 +171,9 @@ def site_value(facts: ClusterFacts, table: Standby, entries: Sequence[NodeEntry]
     )
 
 
-def recorded_guests(facts: ClusterFacts, site: str) -> dict[int, Guest]:
+def recorded_guests(facts: Cluster, site: str) -> dict[int, Guest]:
     """Return the guests that have a record of their takeover from *site*, by their VMID there."""
-    records = ((other_site.takeover_of(facts, guest), guest) for guest in guest_inventory(facts).guests)
+    records = ((other_site.takeover_of(facts, guest), guest) for guest in facts.guests)
     return {record.source_vmid: guest for record, guest in records if record and record.source == site and guest.conf}
 
 

@@ -16,10 +16,8 @@ from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.runbooks import RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
@@ -28,20 +26,20 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.runbooks.runbook import ParameterKind, Runbook
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import membership, newest_corosync_conf
+from pvefleet.model.node import ClusterNode
 
 _Failure = tuple[str, str]
 """A node's name, and a message that says what could not be read on that node."""
-_Failures = Callable[[ClusterFacts], Iterable[_Failure]]
+_Failures = Callable[[Cluster], Iterable[_Failure]]
 
 _JINJA = re.compile(r"\{\{.*?\}\}|\{%.*?%\}", re.DOTALL)
 _NAME = re.compile(r"""(\bjob\.|[."'])?\b([a-z_]+)""")
 _NO_ANSWER = (ProblemKind.TIMED_OUT, ProblemKind.NOT_READ)
 
 
-def unread_findings(runbook: Runbook, given: Collection[str], facts: ClusterFacts) -> tuple[Finding, ...]:
+def unread_findings(runbook: Runbook, given: Collection[str], facts: Cluster) -> tuple[Finding, ...]:
     """Return a finding for each failed source that the runbook depends on. *given* are the parameters that are set."""
     used = _used_names(runbook, given)
     findings: dict[_Failure, Finding] = {}
@@ -52,7 +50,7 @@ def unread_findings(runbook: Runbook, given: Collection[str], facts: ClusterFact
     return tuple(findings.values())
 
 
-def timeout_findings(facts: ClusterFacts) -> tuple[Finding, ...]:
+def timeout_findings(facts: Cluster) -> tuple[Finding, ...]:
     """Return a finding for every source that timed out. Any of them may hide the finding that sets a parameter."""
     failures = (
         failure for node in facts.responding_nodes for failure in _failed(node, _observations(node), _NO_ANSWER[:1])
@@ -60,18 +58,18 @@ def timeout_findings(facts: ClusterFacts) -> tuple[Finding, ...]:
     return tuple(RUNBOOK_SOURCE_UNREAD.finding(node, text) for node, text in dict.fromkeys(failures))
 
 
-def placement_failures(facts: ClusterFacts) -> Iterator[_Failure]:
+def placement_failures(facts: Cluster) -> Iterator[_Failure]:
     """Yield the failed sources that decide whether a node can take a guest."""
-    members = membership(facts)
+    members = facts.membership
     for node in facts.nodes:
         if not node.responded:
             if node.error and members.seen_by(node.name):
                 yield node.name, f"{node.name} is a cluster member but could not be read: {node.error.message}"
             continue
-        yield from _failed(node, (node.quorum, node.pmxcfs, node.guests_owned, node.version), _NO_ANSWER)
+        yield from _failed(node, (node.quorum, node.pmxcfs, node.known_guests, node.version), _NO_ANSWER)
         if node.is_known_quorate:
-            pools = (node[ZFS].datasets, node[ZFS].snapshots) if node.has(ZFS) else ()
-            room = (node[ROOM].machinery, node[ROOM].storages, node[ROOM].mappings) if node.has(ROOM) else ()
+            pools = (node.zfs_datasets, node[ZFS].snapshots) if node.has(ZFS) else ()
+            room = (node.hardware, node.storage_states, node[ROOM].mappings) if node.has(ROOM) else ()
             yield from _failed(node, (*pools, *room))
             yield from _failed(node, _observations(node.get(ZFS), node.get(ROOM)), _NO_ANSWER)
 
@@ -106,7 +104,7 @@ def _observations(*records: Any) -> Iterator[Seen[Any]]:
 
 
 def _failed(
-    node: NodeFacts, observations: Iterable[Seen[Any] | None], kinds: Collection[ProblemKind] = ()
+    node: ClusterNode, observations: Iterable[Seen[Any] | None], kinds: Collection[ProblemKind] = ()
 ) -> Iterator[_Failure]:
     """Yield the failures among *observations*, or only those of *kinds*.
 
@@ -121,16 +119,16 @@ def _failed(
             yield node.name, f"{node.name}: {source}{problem.message}"
 
 
-def _on_every_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
+def _on_every_node(source: Callable[[ClusterNode], Seen[Any] | None]) -> _Failures:
     """Return the failures of a source that each node has to provide for itself."""
     return lambda facts: (failure for node in facts.responding_nodes for failure in _failed(node, (source(node),)))
 
 
-def _on_any_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
+def _on_any_node(source: Callable[[ClusterNode], Seen[Any] | None]) -> _Failures:
     """Return the failures of a file in /etc/pve. One copy from the main partition is enough."""
 
-    def failures(facts: ClusterFacts) -> Iterable[_Failure]:
-        main = membership(facts).main
+    def failures(facts: Cluster) -> Iterable[_Failure]:
+        main = facts.membership.main
         nodes = [node for node in facts.responding_nodes if main is None or node.name in main.viewers]
         if any((seen := source(node)) and seen.problem is None for node in nodes):
             return ()
@@ -140,48 +138,48 @@ def _on_any_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
 
 
 def _ha_file(name: str) -> _Failures:
-    def source(node: NodeFacts) -> Seen[Any] | None:
+    def source(node: ClusterNode) -> Seen[Any] | None:
         files = node[HA].files if node.has(HA) else None
         return getattr(files.value, name) if files and files.or_none else files
 
     return _on_any_node(source)
 
 
-def _quorum_states(facts: ClusterFacts) -> Iterator[_Failure]:
+def _quorum_states(facts: Cluster) -> Iterator[_Failure]:
     for node in facts.responding_nodes:
         yield from _failed(node, (node.quorum,), _NO_ANSWER)
 
 
-def _membership(facts: ClusterFacts) -> Iterable[_Failure]:
-    return () if membership(facts).partitions else _quorum_states(facts)
+def _membership(facts: Cluster) -> Iterable[_Failure]:
+    return () if facts.membership.partitions else _quorum_states(facts)
 
 
-def _corosync_conf(facts: ClusterFacts) -> Iterator[_Failure]:
-    if newest_corosync_conf(facts) is None:
+def _corosync_conf(facts: Cluster) -> Iterator[_Failure]:
+    if facts.corosync_conf is None:
         for node in facts.responding_nodes:
             yield from _failed(node, (node.conf_cluster_file, node.conf_running_file))
 
 
-def _single_configs(facts: ClusterFacts) -> Iterator[_Failure]:
-    for guest in guest_inventory(facts).guests:
+def _single_configs(facts: Cluster) -> Iterator[_Failure]:
+    for guest in facts.guests:
         if guest.conf is None and guest.problem:
             yield guest.node, f"cannot read the configuration of guest {guest.vmid}: {guest.problem}"
 
 
-def _guest_states(facts: ClusterFacts) -> Iterator[_Failure]:
-    guests = guest_inventory(facts).guests
+def _guest_states(facts: Cluster) -> Iterator[_Failure]:
+    guests = facts.guests
     owners = {guest.node for guest in guests if guest.state is GuestState.UNKNOWN and not guest.owner_down}
     for node in facts.nodes:
         if node.name in owners:
-            yield from _failed(node, (node[GUESTS].listed, node[GUESTS].processes))
+            yield from _failed(node, (node.local_guests, node.guest_processes))
 
 
-def _ceph_in_use(facts: ClusterFacts) -> Iterable[_Failure]:
+def _ceph_in_use(facts: Cluster) -> Iterable[_Failure]:
     daemons = (node[CEPH].daemons.or_none for node in facts.responding_nodes if node.has(CEPH))
     return () if any(node_daemons and node_daemons.osds for node_daemons in daemons) else _ceph_daemons(facts)
 
 
-def _ceph_tree(facts: ClusterFacts) -> Iterable[_Failure]:
+def _ceph_tree(facts: Cluster) -> Iterable[_Failure]:
     """Only the CRUSH map has the OSDs of an offline node. Without monitor quorum, a finding reports the silence."""
     queried = [(node, node[CEPH]) for node in facts.responding_nodes if node.has(CEPH) and node[CEPH].status]
     if any(ceph.hosts and ceph.hosts.is_read for _, ceph in queried):
@@ -195,14 +193,14 @@ def _ceph_tree(facts: ClusterFacts) -> Iterable[_Failure]:
     return [failure for node, hosts in unexplained for failure in _failed(node, (hosts,))][:1]
 
 
-def _backups(facts: ClusterFacts) -> Iterator[_Failure]:
+def _backups(facts: Cluster) -> Iterator[_Failure]:
     for node in facts.responding_nodes:
         yield from _failed(node, (node.get(BACKUPS),))
         for storage in node[BACKUPS].value.unread if node[BACKUPS].or_none else ():
             yield node.name, f"cannot list the backups on storage {storage} from {node.name}"
 
 
-def _job_states(facts: ClusterFacts) -> Iterator[_Failure]:
+def _job_states(facts: Cluster) -> Iterator[_Failure]:
     for node in facts.responding_nodes:
         if node.has(REPLICATION):
             yield from _failed(node, (node[REPLICATION].states, node[REPLICATION].held))
@@ -219,10 +217,10 @@ _REPLICATED = f"jobs .jobs .displaced .rescued {_PLACED}"
 _REQUIRED, _OPTIONAL = RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
 
 _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
-    (_REQUIRED, _on_any_node(lambda node: node.guests_owned), f"guests .guests .taken_over {_REPLICATED}"),
+    (_REQUIRED, _on_any_node(lambda node: node.known_guests), f"guests .guests .taken_over {_REPLICATED}"),
     (_REQUIRED, _on_any_node(lambda node: node[GUEST_CONFIGS].files if node.has(GUEST_CONFIGS) else None), _CONFIGURED),
     (_REQUIRED, _on_any_node(lambda node: node[REPLICATION].storages if node.has(REPLICATION) else None), _CONFIGURED),
-    (_REQUIRED, _on_any_node(lambda node: node[REPLICATION].jobs if node.has(REPLICATION) else None), _REPLICATED),
+    (_REQUIRED, _on_any_node(lambda node: node.replication_jobs if node.has(REPLICATION) else None), _REPLICATED),
     (_REQUIRED, _ha_file("resources"), _HA),
     (_REQUIRED, _ha_file("groups"), ".failback .ha_group .failing_back .ha_rules"),
     (_REQUIRED, _ha_file("rules"), ".failing_back .ha_rules"),
@@ -240,7 +238,7 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_OPTIONAL, _on_any_node(lambda node: node.get(OWED_STARTS)), ".rescue_stage .failed_over"),
     (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
     (_OPTIONAL, _ceph_tree, ".osds ceph_without"),
-    (_OPTIONAL, _on_every_node(lambda node: node[ZFS].datasets if node.has(ZFS) else None), ".volumes"),
+    (_OPTIONAL, _on_every_node(lambda node: node.zfs_datasets if node.has(ZFS) else None), ".volumes"),
     (_OPTIONAL, _backups, ".backup .backup_node"),
     (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback .failing_back"),
 )

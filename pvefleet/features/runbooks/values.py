@@ -5,14 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
-from typing import Any
 
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.storage.types import type_of
 from pvefleet.facts.backup.archive_configs import excluded_disks
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover.decide import decide_default_failover
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.needs import needs_from_config
@@ -27,13 +23,11 @@ from pvefleet.features.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.features.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node
 from pvefleet.features.runbooks.unread_sources import placement_failures
 from pvefleet.model.ceph import health as ceph_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.nodes.releases import pve_release
-from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.unreplicated import (
     displaced_guests,
     endangered_by_rejoin,
@@ -242,40 +236,34 @@ class VolumeValue:
         return f"{self.parent}/{self.name}"
 
 
-def pool_failures(node: NodeFacts) -> tuple[Seen[Any], ...]:
-    """Return the ZFS sources of *node* that failed. A node without ZFS has no failures: it has no replicas."""
-    sources = (node[ZFS].datasets, node[ZFS].snapshots) if node.has(ZFS) else ()
-    return tuple(source for source in sources if source.problem and source.problem.kind is not ProblemKind.ABSENT)
-
-
-def nodes_with_unread_pools(facts: ClusterFacts) -> tuple[str, ...]:
+def nodes_with_unread_pools(facts: Cluster) -> tuple[str, ...]:
     """Return the names of the nodes whose replicas are unknown."""
-    return tuple(node.name for node in facts.nodes if not node.has(ZFS) or pool_failures(node))
+    return tuple(node.name for node in facts.nodes if node.has_unknown_replicas)
 
 
-def unread_config_files(facts: ClusterFacts) -> tuple[str, ...]:
+def unread_config_files(facts: Cluster) -> tuple[str, ...]:
     """Return the files in /etc/pve that no node provided, and without which template values are wrongly empty."""
-    replication, ha = replication_view(facts), build_ha_model(facts)
+    replication, ha = facts.replication, facts.ha
     shared = {
         "storage.cfg": replication.storages.or_none,
         "replication.cfg": replication.file,
         "ha/resources.cfg": ha.resources.or_none,
     }
-    guests = (guest for guest in guest_inventory(facts).guests if guest.outside is None)
+    guests = (guest for guest in facts.guests if guest.outside is None)
     files = shared | {f"{guest.vmid}.conf": guest.conf for guest in guests}
     return tuple(name for name, read in files.items() if read is None)
 
 
-def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[str, object]:
+def cluster_values(facts: Cluster, entries: Sequence[NodeEntry]) -> dict[str, object]:
     """Return the template values. They come from the facts where available, and otherwise from hosts.toml."""
-    members, record = membership(facts), newest_corosync_conf(facts)
+    members, record = facts.membership, facts.corosync_conf
     nodes = {entry.name: _node(facts, entry) for entry in entries}
     by_partition = [name for partition in members.partitions for name in partition.viewers]
     ranked = sorted(nodes.values(), key=lambda node: ([*by_partition, node.name].index(node.name), not node.answers))
     for node in nodes.values():
         node.others = [other for other in ranked if other is not node]
     guests = _guests(facts, nodes)
-    replication = replication_view(facts)
+    replication = facts.replication
     jobs = [
         JobValue(job.id, guests[job.guest], nodes[target], job.schedule or "*/15", not job.disabled)
         for job in replication.jobs
@@ -320,17 +308,17 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
     }
 
 
-def _deleted_guest(facts: ClusterFacts, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
+def _deleted_guest(facts: Cluster, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
     """Return a guest without a configuration. Its replication jobs may still exist."""
-    jobs = [job for job in replication_view(facts).jobs_of(vmid) if job.target in nodes]
+    jobs = [job for job in facts.replication.jobs_of(vmid) if job.target in nodes]
     last_nodes = (*(job.source or "" for job in jobs), backup_to_restore(facts, vmid, "")[0], *nodes)
     guest = GuestValue(str(vmid), next(nodes[name] for name in last_nodes if name in nodes), exists=False)
     guest.jobs = [JobValue(job.id, guest, nodes[job.target], job.schedule or "*/15", not job.disabled) for job in jobs]
     return guest
 
 
-def _add_ha_rules(facts: ClusterFacts, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
-    ha, pve_names = build_ha_model(facts), {name: node.pve for name, node in nodes.items()}
+def _add_ha_rules(facts: Cluster, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
+    ha, pve_names = facts.ha, {name: node.pve for name, node in nodes.items()}
     for node in nodes.values():
         node.ha_rules = list(rules_using_node(ha, node.name, pve_names))
     managed = {guest.sid: guest for guest in guests.values() if guest.ha}
@@ -339,9 +327,9 @@ def _add_ha_rules(facts: ClusterFacts, nodes: Mapping[str, NodeValue], guests: M
         guest.together = [managed[other] for other in sorted(together.get(sid, {sid})) if other in managed]
 
 
-def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
-    peer, daemons = membership(facts).by_name(entry.name), ceph_health.ceph_daemons_of(facts, entry.name)
-    members = membership(facts)
+def _node(facts: Cluster, entry: NodeEntry) -> NodeValue:
+    peer, daemons = facts.membership.by_name(entry.name), ceph_health.ceph_daemons_of(facts, entry.name)
+    members = facts.membership
     partition = next((partition for partition in members.partitions if entry.name in partition.viewers), None)
     return NodeValue(
         name=entry.name,
@@ -359,7 +347,7 @@ def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
     )
 
 
-def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
+def _guests(facts: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
     @cache
     def going(node: str) -> Mapping[int, Relocated]:
         return {guest.vmid: guest for guest in decide_default_failover(facts, node).going}
@@ -384,13 +372,13 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
         prediction = predictions(guest.node, drained=guest.state is not GuestState.STOPPED).get(guest.vmid)
         return (prediction.target or "") if prediction else ""
 
-    ha = build_ha_model(facts)
+    ha = facts.ha
     resources = ha.resources.or_else({})
     remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
-    storages = replication_view(facts).storages.or_else({})
+    storages = facts.storages.or_else({})
     held = held_guests(facts).or_else({})
     values: dict[int, GuestValue] = {}
-    for guest in (guest for guest in guest_inventory(facts).guests if guest.node in nodes and guest.outside is None):
+    for guest in (guest for guest in facts.guests if guest.node in nodes and guest.outside is None):
         resource, conf = resources.get(sid_of(guest)), guest.conf
         last = remembered.get(guest.node, {}).get(guest.vmid)
         group = failback_group(ha, resource) if resource else None

@@ -25,7 +25,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.features.guests.ceph_pools import full_pool_findings
@@ -37,6 +36,7 @@ from pvefleet.features.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.features.snapshots.naming import label_of
 from pvefleet.features.snapshots.saved_ram import ram_replication_blockers, saved_memory
 from pvefleet.features.snapshots.snapshot_guests import why_snapshots_unknown
+from pvefleet.model.cluster import Cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,11 +94,11 @@ class ApplySnapshots(Procedure[Premise]):
     def summary(self) -> str:
         return f"take the next {label_of(self.create.snapshot)} snapshots and prune the old ones"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the findings of both parts without duplicates."""
         yield from dict.fromkeys((*self.create.findings(facts), *self.prune.findings(facts)))
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Return the snapshots to take and to delete. There are none if only running guests count and none runs."""
         selection = self.create.select_guests(facts)
         unsupported = self.create.unsupported_guests(facts, (*selection.guests, *selection.state_unknown))

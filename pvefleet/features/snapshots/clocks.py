@@ -8,10 +8,10 @@ from statistics import median_low
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.machine import Machine
 from pvefleet.features.snapshots.listing import MAX_CLOCK_SKEW, future_findings, taken_at
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 
@@ -31,7 +31,7 @@ class PruneClock:
 
 
 @cached_per_facts
-def prune_clock(facts: ClusterFacts, node: str, started: int) -> PruneClock | None:
+def prune_clock(facts: Cluster, node: str, started: int) -> PruneClock | None:
     """Return the clock for the guests of *node*, or None if no node's clock was read.
 
     *started* is the time of the command by the workstation's clock. If *node* was not read, the others stand in for it.
@@ -53,7 +53,7 @@ def _on_node(started: int, machine: Machine) -> float:
     return machine.clock if converted > machine.clock + MAX_CLOCK_SKEW else converted
 
 
-def unread_clock_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def unread_clock_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding if no node's clock was read. Nothing is pruned then, which must not look like success."""
     if not any(node.machine.or_none for node in facts.responding_nodes):
         yield REQUIRED_SOURCE_UNREAD.finding(
@@ -61,7 +61,7 @@ def unread_clock_findings(facts: ClusterFacts) -> Iterator[Finding]:
         )
 
 
-def future_date_findings(facts: ClusterFacts, guests: Iterable[Guest], started: int) -> Iterator[Finding]:
+def future_date_findings(facts: Cluster, guests: Iterable[Guest], started: int) -> Iterator[Finding]:
     """Yield a finding for the snapshots that are dated in the future. Pruning keeps them, so it blocks nothing."""
     evidence = [
         f"{guest.vmid}/{snapshot.name}: {taken_at(snapshot) or snapshot.snaptime}"

@@ -10,10 +10,10 @@ from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import SourceUnread, UsageError
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.selection import require_guest_list, select_single_guest
 from pvefleet.features.reporting.fields import cluster_name
 from pvefleet.features.snapshots.report import SnapshotConfigReport
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.unread_sources import require_read
 
 CURRENT = "current"
@@ -24,7 +24,7 @@ _NOT_RESTORED = re.compile(
 """Options that belong only to a snapshot or only to the current state. A rollback does not restore them."""
 
 
-def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool) -> SnapshotConfigReport:
+def snapshot_config(facts: Cluster, selector: str, name: str, *, diff: bool) -> SnapshotConfigReport:
     """Return the report of ``snapshot.config``. With *diff*, include what a rollback would change."""
     require_read(facts, "guests_owned", "guests.files")
     require_guest_list(facts, SourceUnread)

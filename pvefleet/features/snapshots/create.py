@@ -22,7 +22,6 @@ from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
@@ -46,8 +45,8 @@ from pvefleet.features.snapshots.node_tasks import queue_snapshot
 from pvefleet.features.snapshots.prerequisites import creation_obstacles, name_conflicts_on_disk
 from pvefleet.features.snapshots.saved_ram import can_save_ram, memory_findings, saved_memory
 from pvefleet.features.snapshots.snapshot_guests import finding_for_guests
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.runs import detached_tasks as detached
 from pvefleet.model.verdict import Check, is_blocked
 
@@ -109,11 +108,11 @@ class CreateSnapshots(Procedure[Premise]):
     def detailed_summary(self, premise: Premise) -> str:
         return f"take snapshot {premise.name} of {named([guest.label for guest in premise.guests], 'guest')}"
 
-    def select_guests(self, facts: ClusterFacts) -> SelectedGuests:
+    def select_guests(self, facts: Cluster) -> SelectedGuests:
         """Return the guests that the options select."""
         return select_guests(facts, self.guests, self.on, only_running=self.only_running)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield findings about the guests and the free space on their storages."""
         selection, subject = self.select_guests(facts), facts.cluster or "cluster"
         yield from unwritable_pool_findings(facts, map(disk_writes, selection.guests))
@@ -139,16 +138,16 @@ class CreateSnapshots(Procedure[Premise]):
         if self.ram:
             yield from memory_findings(facts, selection.guests)
 
-    def unsupported_guests(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Mapping[int, str]:
+    def unsupported_guests(self, facts: Cluster, guests: Sequence[Guest]) -> Mapping[int, str]:
         """Return the VMIDs of those *guests* that cannot be snapshotted, each with the reason."""
         found = {guest.vmid: tuple(creation_obstacles(facts, guest, ram=self.ram)) for guest in guests}
         return {vmid: "; ".join(obstacle.why for obstacle in found[vmid]) for vmid in found if found[vmid]}
 
-    def _name_conflicts(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Mapping[int, str]:
+    def _name_conflicts(self, facts: Cluster, guests: Sequence[Guest]) -> Mapping[int, str]:
         """Return the guests whose disks already have a snapshot of this name. Generated names are not checked."""
         return name_conflicts_on_disk(facts, guests, self.snapshot) if label_of(self.snapshot) is None else {}
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Return the premise for the selected guests. Raise Refused if there are none."""
         guests = self.select_guests(facts).guests
         if not guests:
@@ -157,7 +156,7 @@ class CreateSnapshots(Procedure[Premise]):
             raise Refused("cannot take a snapshot of any of the selected guests", hint=hint)
         return self.premise_of(facts, guests)
 
-    def premise_of(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Premise:
+    def premise_of(self, facts: Cluster, guests: Sequence[Guest]) -> Premise:
         """Return the premise for *guests*, which may be empty. A generated name that is in use gets a suffix."""
         used_names = {snapshot.name for guest in guests if guest.conf for snapshot in guest.conf.snapshots}
         name = self.snapshot if label_of(self.snapshot) is None else unique_name(self.snapshot, used_names)
@@ -241,7 +240,7 @@ def _incomplete_snapshot_advice(outcome: Outcome[Premise]) -> Iterator[NextStep]
     refused = {place.vmid for place in premise.guests if outcome.phases.get(f"create/{place.vmid}") == Phase.REFUSED}
     if not (refused and outcome.observe):
         return
-    guests = guest_inventory(outcome.observe(frozenset({GUESTS, GUEST_CONFIGS}))).guests
+    guests = outcome.observe(frozenset({GUESTS, GUEST_CONFIGS})).guests
     if vmids := snapshot_guests.incomplete_namesakes(
         (guest for guest in guests if guest.vmid in refused), premise.name
     ):

@@ -26,7 +26,6 @@ from pvefleet.engine.steps import ActionStep, OnResume
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
@@ -55,9 +54,10 @@ from pvefleet.features.snapshots.retention import Keep
 from pvefleet.features.snapshots.snapshot_guests import finding_for_guests
 from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.nodes.thin_pools import PoolFault
-from pvefleet.model.replicas.jobs import JobPlace, replication_view
+from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.runs import detached_tasks as detached
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, is_blocked, unmet
 
@@ -149,7 +149,7 @@ class _Deletion(Procedure[Premise]):
     limits: Limits = field(default_factory=Limits)
     accepted: tuple[str, ...] = ()
 
-    def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
+    def names(self, facts: Cluster, guest: Guest) -> Sequence[str]:
         """Return the names of the snapshots to delete from *guest*, in deletion order."""
         raise NotImplementedError
 
@@ -158,7 +158,7 @@ class _Deletion(Procedure[Premise]):
         """Whether a new snapshot is taken before the deletions."""
         return False
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Return the guests that lose snapshots, and the VMs that may pause during the deletion."""
         affected = [deletion for deletion in premise.going if deletion.names]
         if not affected:
@@ -173,7 +173,7 @@ class _Deletion(Procedure[Premise]):
             f"VMs that may pause during the deletion: {listed(pausing)}" if pausing else "no guest is stopped",
         )
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         chosen, subject = self._selection(facts), facts.cluster or "cluster"
         unknown = {
             guest.vmid: reason
@@ -194,7 +194,7 @@ class _Deletion(Procedure[Premise]):
                 yield DELETION_IMPOSSIBLE.finding(str(guest.vmid), message, fix=fault.finding().advice)
         yield from delete_checks.removal_findings(facts, chosen.deletions, after_snapshot=self._after_snapshot)
 
-    def planned_deletions(self, facts: ClusterFacts) -> Premise:
+    def planned_deletions(self, facts: Cluster) -> Premise:
         """Return the deletions, which may be none. Raise Refused if the guest list was not read."""
         selected = self._selection(facts).deletions
         if not self._selection(facts).selection.guests:
@@ -213,11 +213,11 @@ class _Deletion(Procedure[Premise]):
         """Return the checks that the deletion of the snapshot *name* needs besides those of every deletion."""
         return ()
 
-    def _selection(self, facts: ClusterFacts) -> _Selection:
+    def _selection(self, facts: Cluster) -> _Selection:
         """Return the selection. It is cached, because findings and premise both need it for up to 100,000 snapshots."""
         return _cached_selection(facts, replace(self, accepted=()))
 
-    def _select(self, facts: ClusterFacts) -> _Selection:
+    def _select(self, facts: Cluster) -> _Selection:
         selection = select_guests(facts, self.guests, self.on)
         candidates = ((guest, tuple(self.names(facts, guest))) for guest in (*selection.guests, *selection.templates))
         affected = sorted(((guest, names) for guest, names in candidates if names), key=lambda pair: pair[0].vmid)
@@ -243,11 +243,11 @@ class DeleteSnapshots(_Deletion):
     def summary(self) -> str:
         return f"delete snapshot {self.snapshot}"
 
-    def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:  # noqa: ARG002 - the name alone decides
+    def names(self, facts: Cluster, guest: Guest) -> Sequence[str]:  # noqa: ARG002 - the name alone decides
         snapshots = guest.conf.snapshots if guest.conf else ()
         return [snapshot.name for snapshot in snapshots if snapshot.name == self.snapshot]
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Return the guests that have the snapshot. Raise Refused if there are none."""
         premise = self.planned_deletions(facts)
         if not premise.going and (spared := [guest.vmid for guest in self._selection(facts).spared]):
@@ -295,7 +295,7 @@ class PruneSnapshots(_Deletion):
     def nothing_to_do_reason(self) -> str:
         return "the retention rules keep all snapshots"
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         """Return the deletions. Raise NothingToDo if there are none, and no rule was applied to some snapshots."""
         premise, selection = self.planned_deletions(facts), self._selection(facts).selection
         if premise.going:
@@ -309,12 +309,12 @@ class PruneSnapshots(_Deletion):
             )
         return premise
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from _Deletion.findings(self, facts)
         yield from clocks.unread_clock_findings(facts)
         yield from clocks.future_date_findings(facts, self._selection(facts).selection.guests, self.now)
 
-    def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
+    def names(self, facts: Cluster, guest: Guest) -> Sequence[str]:
         takes = not self.only_running or guest.state is GuestState.RUNNING
         coming = self.coming if takes else ""
         return delete_checks.snapshots_to_prune(facts, guest, self.series, self.keep, now=self.now, coming=coming)
@@ -324,7 +324,7 @@ class PruneSnapshots(_Deletion):
         return (partial(may_still_be_pruned, planned=deletion, series=self.series, name=name),)
 
 
-def may_still_be_pruned(facts: ClusterFacts, *, planned: GuestDeletions, series: Series, name: str) -> Verdict:
+def may_still_be_pruned(facts: Cluster, *, planned: GuestDeletions, series: Series, name: str) -> Verdict:
     """Check the two promises of a prune: the snapshot has no ``keep`` line, and a newer or spared one remains."""
     place = planned.place
     guest = guest_marks.marked_guest(facts, node=place.node, vmid=place.vmid)
@@ -343,12 +343,12 @@ def may_still_be_pruned(facts: ClusterFacts, *, planned: GuestDeletions, series:
     return failed_permanently(f"the snapshots of {place.label} that the plan kept have been deleted since")
 
 
-def _read_only_pools(facts: ClusterFacts, guest: Guest) -> list[PoolFault]:
+def _read_only_pools(facts: Cluster, guest: Guest) -> list[PoolFault]:
     return [fault for fault in unwritable_pools_of(facts, guest) if not fault.allows_deletion]
 
 
 def plan_deletions(
-    facts: ClusterFacts, guest: Guest, names: Sequence[str], accepted: Collection[str], *, after_snapshot: bool = False
+    facts: Cluster, guest: Guest, names: Sequence[str], accepted: Collection[str], *, after_snapshot: bool = False
 ) -> GuestDeletions:
     """Plan the deletion of the snapshots *names* in that order. *accepted* holds ``CODE:SUBJECT`` entries."""
     needs_force = delete_checks.snapshots_needing_force(facts, guest, names)
@@ -420,9 +420,9 @@ def deletion_steps(
         yield deletion_step(planned.place, name, wait=0.0, max_parallel=max_parallel, blocked=reason)
 
 
-def job_to_run(facts: ClusterFacts, place: JobPlace) -> JobToRun:
+def job_to_run(facts: Cluster, place: JobPlace) -> JobToRun:
     """Return the job with the start time of its last run and the timeout for its next run."""
-    view = replication_view(facts)
+    view = facts.replication
     since, _ = run_checks.last_run_start(view, place)
     return JobToRun(place, since, run_checks.run_timeout(view, place))
 
@@ -484,7 +484,7 @@ def deletion_step(
     )
 
 
-def _forced_deletion_repair(facts: ClusterFacts, *, place: PlacedGuest, name: str) -> Iterator[NextStep]:
+def _forced_deletion_repair(facts: Cluster, *, place: PlacedGuest, name: str) -> Iterator[NextStep]:
     """Yield a new deletion if a disk has already lost the snapshot. Only a new plan can accept a forced deletion."""
     task = detached.task_on(facts, node=place.node, task=place.task)
     if task is not None and _MISSING_ON_DISK in task.failure:
@@ -504,5 +504,5 @@ def _gate_and_unlock(place: PlacedGuest, *, force: bool) -> tuple[tuple[Check, .
 
 
 @cached_per_facts
-def _cached_selection(facts: ClusterFacts, deletion: _Deletion) -> _Selection:
+def _cached_selection(facts: Cluster, deletion: _Deletion) -> _Selection:
     return deletion._select(facts)

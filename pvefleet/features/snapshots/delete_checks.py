@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, tzinfo
 from fnmatch import fnmatchcase
 
 from parsers.guest_conf import GuestSnapshot
@@ -24,8 +23,6 @@ from pvefleet.core.findings.snapshots import (
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_runtime.allow_list.guests import asks_to_keep
 from pvefleet.core.storage.operations import has_internal_snapshots
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.guests.replicas.lost_disks import guests_without_disks
 from pvefleet.features.guests.replicas.snapshot_disks import (
     datasets_without_snapshot,
@@ -44,8 +41,9 @@ from pvefleet.features.snapshots.report import SnapshotOrigin
 from pvefleet.features.snapshots.retention import DatedSnapshot, Keep, expired_snapshots
 from pvefleet.features.snapshots.saved_ram import can_save_ram
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.replicas.jobs import JobPlace, replication_view
+from pvefleet.model.replicas.jobs import JobPlace
 
 _PRUNABLE_ORIGINS = frozenset({SnapshotOrigin.MANUAL, SnapshotOrigin.AUTOMATIC})
 _HALF_DELETED = "delete"
@@ -91,7 +89,7 @@ def snapshots_outside(series: Series, guest: Guest) -> list[str]:
 
 
 def snapshots_to_prune(
-    facts: ClusterFacts, guest: Guest, series: Series, keep: Keep, *, now: int, coming: str = ""
+    facts: Cluster, guest: Guest, series: Series, keep: Keep, *, now: int, coming: str = ""
 ) -> tuple[str, ...]:
     """Return the names of the guest's snapshots to prune, oldest first.
 
@@ -117,7 +115,7 @@ def snapshots_to_prune(
     if is_coming:
         times = [int(clock.node_time), *(snapshot.at for snapshot in dated)]
         dated.append(DatedSnapshot(coming, max(times)))
-    zone = cluster_time_zone(facts)
+    zone = facts.time_zone
     expired = expired_snapshots(dated, keep, now=clock.age_reference, zone=zone, newest=newest_other)
 
     if expired and not is_coming:
@@ -162,7 +160,7 @@ def is_restore_point(guest_type: str, snapshot: GuestSnapshot) -> bool:
     return snapshot.snapstate is None and snapshot_origin(guest_type, snapshot.name) in _PRUNABLE_ORIGINS
 
 
-def _last_usable(facts: ClusterFacts, guest: Guest, complete: Sequence[GuestSnapshot]) -> str:
+def _last_usable(facts: Cluster, guest: Guest, complete: Sequence[GuestSnapshot]) -> str:
     """Return the newest snapshot that all disks have. After a failover to an older replica, the latest are missing."""
     for snapshot in sorted(complete, key=_time_of, reverse=True):
         if not datasets_without_snapshot(facts, guest, snapshot):
@@ -170,13 +168,7 @@ def _last_usable(facts: ClusterFacts, guest: Guest, complete: Sequence[GuestSnap
     return ""
 
 
-def cluster_time_zone(facts: ClusterFacts) -> tzinfo:
-    """Return the cluster's time zone: that of the first node that reports one, or else UTC."""
-    settings = (node[REPLICATION].zone.or_none for node in facts.responding_nodes if node.has(REPLICATION))
-    return next((setting.zone for setting in settings if setting is not None), UTC)
-
-
-def snapshots_needing_force(facts: ClusterFacts, guest: Guest, names: Iterable[str]) -> Mapping[str, tuple[Kind, str]]:
+def snapshots_needing_force(facts: Cluster, guest: Guest, names: Iterable[str]) -> Mapping[str, tuple[Kind, str]]:
     """Return those of the snapshots *names* that need a forced deletion, each with the finding kind and the reason."""
     # Cached, because both the findings and the premise need this.
     cache, wanted = _force_cache(facts), tuple(names)
@@ -195,7 +187,7 @@ def snapshots_needing_force(facts: ClusterFacts, guest: Guest, names: Iterable[s
 
 
 @cached_per_facts
-def _force_cache(_facts: ClusterFacts) -> dict[tuple[int, tuple[str, ...]], Mapping[str, tuple[Kind, str]]]:
+def _force_cache(_facts: Cluster) -> dict[tuple[int, tuple[str, ...]], Mapping[str, tuple[Kind, str]]]:
     """Return the cache of :func:`snapshots_needing_force` for these facts, keyed by VMID and names.
 
     It is initially empty.
@@ -204,7 +196,7 @@ def _force_cache(_facts: ClusterFacts) -> dict[tuple[int, tuple[str, ...]], Mapp
 
 
 def _force_reason(
-    facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot, complete: Collection[str]
+    facts: Cluster, guest: Guest, snapshot: GuestSnapshot, complete: Collection[str]
 ) -> tuple[Kind, str] | None:
     name = snapshot.name
     if snapshot.snapstate == "prepare":
@@ -220,7 +212,7 @@ def _force_reason(
 
 
 def removal_findings(
-    facts: ClusterFacts, deletions: Sequence[tuple[Guest, Sequence[str]]], *, after_snapshot: bool = False
+    facts: Cluster, deletions: Sequence[tuple[Guest, Sequence[str]]], *, after_snapshot: bool = False
 ) -> Iterator[Finding]:
     """Yield findings for the risks and prerequisites of deleting these snapshots, possibly after taking a new one."""
     pausing = [str(guest.vmid) for guest, names in deletions if names and may_pause(facts, guest)]
@@ -245,18 +237,18 @@ def removal_findings(
                 yield _replication_finding(facts, guest, place)
 
 
-def _replication_finding(facts: ClusterFacts, guest: Guest, place: JobPlace) -> Finding:
+def _replication_finding(facts: Cluster, guest: Guest, place: JobPlace) -> Finding:
     """Return the finding for a job that must run before the guest's snapshots can be deleted."""
     requirement = f"snapshots of guest {guest.vmid} can be deleted only after replication"
     if obstacle := why_job_cannot_run(facts, place):
         return REPLICATION_BLOCKS_DELETION.finding(place.job, f"{requirement}, but {obstacle.message}")
-    if failure := last_failure(replication_view(facts), place):
+    if failure := last_failure(facts.replication, place):
         return REPLICATION_BLOCKS_DELETION.finding(place.job, f"{requirement}, but job {place.job} fails", (failure,))
     message = f"replication job {place.job} will be run before the snapshots are deleted"
     return REPLICATION_RUNS_FIRST.finding(place.job, message)
 
 
-def _unchecked_findings(facts: ClusterFacts, deletions: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:
+def _unchecked_findings(facts: Cluster, deletions: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:
     """Yield one finding for each node on which disks or replicas could not be checked."""
     owners: dict[str, dict[int, str]] = {}
     targets: set[str] = set()
@@ -276,15 +268,15 @@ def unread_replica_finding(node: str) -> Finding:
     return REPLICA_HOLDS_UNKNOWN.finding(node, f"the replicas on {node} could not be checked for ZFS holds and clones")
 
 
-def why_job_cannot_run(facts: ClusterFacts, place: JobPlace) -> Finding | None:
+def why_job_cannot_run(facts: Cluster, place: JobPlace) -> Finding | None:
     """Return the finding that explains why a replication job cannot run, or None."""
-    job = replication_view(facts).jobs_by_id[place.job]
-    return next(run_blocker_findings(replication_view(facts), job, place.owner), None)
+    job = facts.replication.jobs_by_id[place.job]
+    return next(run_blocker_findings(facts.replication, job, place.owner), None)
 
 
-def may_pause(facts: ClusterFacts, guest: Guest) -> bool:
+def may_pause(facts: Cluster, guest: Guest) -> bool:
     """Check whether *guest* is a running VM with internal qcow2 snapshots. Such a VM pauses while one is deleted."""
-    storages = replication_view(facts).storages.or_else({})
+    storages = facts.storages.or_else({})
     if guest.conf is None or not can_save_ram(guest):
         return False
     return any(

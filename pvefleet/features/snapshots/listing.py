@@ -12,7 +12,6 @@ from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import BACKUP_SNAPSHOT_LEFT, SNAPSHOT_TREE_BROKEN, SNAPSHOTS_DATED_IN_FUTURE
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import Selector
@@ -24,6 +23,7 @@ from pvefleet.features.snapshots.report import (
     SnapshotOrigin,
     SnapshotState,
 )
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 _STATES = {"": SnapshotState.COMPLETE, "prepare": SnapshotState.MAKING, "delete": SnapshotState.DELETING}
@@ -42,7 +42,7 @@ _LAST_SECOND = 253_402_300_799
 """The end of the year 9999, which is the latest time that datetime supports."""
 
 
-def snapshot_list(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> SnapshotListReport:
+def snapshot_list(facts: Cluster, selector: Selector, on: Sequence[str] = ()) -> SnapshotListReport:
     """Return the report of ``snapshot.list``."""
     chosen = match_guests(facts, selector, on)
     now = int(datetime.fromisoformat(facts.taken_at).timestamp())
@@ -63,7 +63,7 @@ def snapshot_list(facts: ClusterFacts, selector: Selector, on: Sequence[str] = (
     )
 
 
-def _sizes(facts: ClusterFacts) -> Mapping[tuple[str, int], Mapping[str, int]]:
+def _sizes(facts: Cluster) -> Mapping[tuple[str, int], Mapping[str, int]]:
     """Return the disk space that each snapshot uses, keyed by node and VMID and then by snapshot name."""
     sizes: dict[tuple[str, int], dict[str, int]] = {}
     for node in facts.responding_nodes:
@@ -148,7 +148,7 @@ def snapshot_origin(kind: str, name: str) -> SnapshotOrigin:
 def snapshot_findings(guest: Guest, listed: GuestSnapshots) -> Iterator[Finding]:
     """Yield findings for a guest's invalid snapshot tree and for snapshots that a backup left behind."""
     for snapshot in listed.snapshots or ():
-        if snapshot.origin is SnapshotOrigin.BACKUP and not snapshot.snapstate and guest.has_running_task is False:
+        if snapshot.origin is SnapshotOrigin.BACKUP and not snapshot.snapstate and guest.has_running_task.is_no:
             message = f"a backup left snapshot {snapshot.name} behind on CT {guest.vmid}"
             yield BACKUP_SNAPSHOT_LEFT.finding(str(guest.vmid), message)
     broken = list(_invalid_parents(guest.conf, listed)) if guest.conf else []
@@ -207,7 +207,7 @@ def _listed(
         bytes=sizes.get(snapshot.name),
         state=_STATES.get(snapstate, SnapshotState.OTHER),
         snapstate=snapstate,
-        at_work=guest.has_running_task if snapstate else None,
+        at_work=guest.has_running_task.value if snapstate else None,
         origin=snapshot_origin(guest.type, snapshot.name),
         description=without_digits(snapshot.description),
     )

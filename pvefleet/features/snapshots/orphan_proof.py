@@ -7,7 +7,6 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 from pvefleet.core.storage.types import uses_volume_chain
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.guests.volume_users import (
@@ -19,9 +18,8 @@ from pvefleet.features.guests.volume_users import (
 from pvefleet.features.snapshots.naming import label_of
 from pvefleet.features.snapshots.report import Orphan, OrphanKind
 from pvefleet.model.advice.deletion import Deletion
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.verdict import Verdict, unmet
 
 IN_VOLUME_CHAIN = "newer volumes of the chain may depend on the snapshot"
@@ -48,7 +46,7 @@ class Candidate:
     doubt: str = ""
 
 
-def is_known_leftover(facts: ClusterFacts, vmid: int, name: str) -> bool:
+def is_known_leftover(facts: Cluster, vmid: int, name: str) -> bool:
     """Check that Proxmox VE or pvefleet has created the snapshot *name* of a volume of the guest *vmid*.
 
     No storage records that. Proxmox VE reserves the names of its temporary snapshots. A script could choose a name like
@@ -56,17 +54,17 @@ def is_known_leftover(facts: ClusterFacts, vmid: int, name: str) -> bool:
     """
     if _RESERVED_NAME.fullmatch(name):
         return True
-    guest, label = guests_by_vmid(facts).get(vmid), label_of(name)
+    guest, label = facts.guests_by_vmid.get(vmid), label_of(name)
     if guest is None or guest.conf is None or label is None:
         return False
     return any(label_of(snapshot.name) == label for snapshot in guest.conf.snapshots)
 
 
-def missing_on_disk(facts: ClusterFacts, guest: Guest, name: str, disk: str, inspection: str) -> Candidate:
+def missing_on_disk(facts: Cluster, guest: Guest, name: str, disk: str, inspection: str) -> Candidate:
     """Return the candidate for the configured snapshot *name*, which *disk* lacks. Its other disks would lose it."""
     snapshots = [snapshot for snapshot in (guest.conf.snapshots if guest.conf else ()) if snapshot.name == name]
     storages = sorted({storage for snapshot in snapshots for storage, _ in volumes_of(snapshot)})
-    known = replication_view(facts).storages.or_else({})
+    known = facts.storages.or_else({})
     return Candidate(
         Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, name, None, command=""),
         f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {name} --force 1",
@@ -76,7 +74,7 @@ def missing_on_disk(facts: ClusterFacts, guest: Guest, name: str, disk: str, ins
     )
 
 
-def with_command(facts: ClusterFacts, candidate: Candidate, unread_storages: Collection[str]) -> Orphan:
+def with_command(facts: Cluster, candidate: Candidate, unread_storages: Collection[str]) -> Orphan:
     """Return the orphan with its deleting command if that is proven safe, or else with its inspecting command."""
     orphan, proof = candidate.orphan, _proof(facts, candidate, unread_storages)
     is_disk_snapshot = orphan.kind is not OrphanKind.NO_DISK and not candidate.deletes_volume
@@ -88,15 +86,15 @@ def with_command(facts: ClusterFacts, candidate: Candidate, unread_storages: Col
     return replace(orphan, doubt=proof.why, inspection=deletion.inspection)
 
 
-def _proof(facts: ClusterFacts, candidate: Candidate, unread_storages: Collection[str]) -> Verdict:
+def _proof(facts: Cluster, candidate: Candidate, unread_storages: Collection[str]) -> Verdict:
     orphan = candidate.orphan
-    if not replication_view(facts).storages.is_read:
+    if not facts.storages.is_read:
         return unmet("storage.cfg could not be read")
     if unread := next((storage for storage in candidate.storages if storage in unread_storages), None):
         return unmet(f"storage {unread} could not be read completely")
     if candidate.doubt:
         return unmet(candidate.doubt)
-    owner = guests_by_vmid(facts).get(orphan.vmid)
+    owner = facts.guests_by_vmid.get(orphan.vmid)
     idle = guests_are_idle((*filter(None, [owner]), *users_of(facts, orphan.dataset)))
     if not idle.met:
         return idle

@@ -10,7 +10,6 @@ from itertools import filterfalse
 
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.storage.types import is_local_zfs
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
 from pvefleet.features.guests.listing import match_guests
@@ -33,8 +32,9 @@ from pvefleet.features.snapshots.external_tools import tool_of_snapshot, tools_o
 from pvefleet.features.snapshots.orphan_proof import Candidate, is_known_leftover, missing_on_disk, with_command
 from pvefleet.features.snapshots.report import ExternalSnapshots, Orphan, OrphanKind, OrphansReport
 from pvefleet.features.snapshots.unread_storages import unread_storage_findings, unread_zfs_storages
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.replicas.jobs import ReplicationView, replication_view
+from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.replicas.volumes import dataset_of
 
 _VOLUME = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
@@ -57,7 +57,7 @@ class _Doubt:
         return replace(candidate, orphan=orphan, doubt=self.why or candidate.doubt)
 
 
-def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> OrphansReport:
+def find_orphans(facts: Cluster, selector: Selector, on: Sequence[str] = ()) -> OrphansReport:
     """Return the report of ``snapshot.orphans``. Arguments and errors are those of :func:`match_guests`."""
     chosen = match_guests(facts, selector, on)
     # Skip guests without disks: the snapshots in their configurations still exist on their remaining replicas.
@@ -89,7 +89,7 @@ def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()
         *pools_by_node(facts),
         *(node.name for node in facts.responding_nodes if node[VOLUMES].is_read),
     }
-    disk_findings = lost_disk_findings(replication_view(facts), lost.values(), {})
+    disk_findings = lost_disk_findings(facts.replication, lost.values(), {})
     shared = common_fields(
         facts, (*chosen.findings, *disk_findings, *unread), nodes_read=len(read), unparsable=chosen.unparsable
     )
@@ -102,7 +102,7 @@ def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()
     )
 
 
-def _disks(facts: ClusterFacts, on: Sequence[str]) -> Mapping[GuestLocation, Disks]:
+def _disks(facts: Cluster, on: Sequence[str]) -> Mapping[GuestLocation, Disks]:
     """Return the names of the snapshots of every disk, by node and guest."""
     found: dict[GuestLocation, dict[str, tuple[str, ...]]] = {}
     for node, pool in pools_by_node(facts).items():
@@ -129,7 +129,7 @@ def _external_snapshots(
             yield from (ExternalSnapshots(tool, node, vmid, dataset, tuple(by_tool[tool])) for tool in sorted(by_tool))
 
 
-def _backup_doubt(facts: ClusterFacts, vmid: int, dataset: str, names: Collection[str]) -> _Doubt:
+def _backup_doubt(facts: Cluster, vmid: int, dataset: str, names: Collection[str]) -> _Doubt:
     """Return why a volume that is no guest's disk may be a backup, in which every snapshot is a restore point."""
     if tools := tools_of_snapshots(names):
         return _Doubt(f"the volume has snapshots of {', '.join(tools)}", tools)
@@ -141,16 +141,16 @@ def _backup_doubt(facts: ClusterFacts, vmid: int, dataset: str, names: Collectio
     return _Doubt()
 
 
-def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[Candidate]:
+def _guest_orphans(facts: Cluster, guest: Guest, disks: Disks) -> Iterator[Candidate]:
     """Yield the differences between a guest's disks and its configuration. Replicas on other nodes are not checked."""
     if guest.conf is None:
         return
     known = expected_snapshots(guest)
-    own_disks = zfs_datasets(guest.conf, replication_view(facts).storages.or_else({}))
+    own_disks = zfs_datasets(guest.conf, facts.storages.or_else({}))
     for dataset, names in disks.items():
         doubt = _Doubt() if dataset in own_disks else _backup_doubt(facts, guest.vmid, dataset, names)
         for name in names:
-            kind = None if name in known or tool_of_snapshot(name) else _kind(name, replication_view(facts))
+            kind = None if name in known or tool_of_snapshot(name) else _kind(name, facts.replication)
             if kind is not None and not _is_configured(facts, dataset, name):
                 yield doubt.applied_to(_snapshot_candidate(facts, kind, (guest.node, guest.vmid), dataset, name))
     for snapshot in guest.conf.snapshots:
@@ -158,7 +158,7 @@ def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[
             yield missing_on_disk(facts, guest, snapshot.name, dataset, _list_command(dataset))
 
 
-def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Disks) -> Iterator[Candidate]:
+def _missing_guest_orphans(facts: Cluster, place: GuestLocation, disks: Disks) -> Iterator[Candidate]:
     """Yield the snapshots on the disks of a guest that does not exist.
 
     The guest may only have lost its configuration. No removal command is given for the newest snapshot that all its
@@ -166,7 +166,7 @@ def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Dis
     further disks, and any replication snapshot may be the shared one.
     """
     latest = latest_common_snapshot([frozenset(names) for names in disks.values()])
-    incomplete = not replication_view(facts).storages.is_read or bool(unread_zfs_storages(facts, place[0]))
+    incomplete = not facts.storages.is_read or bool(unread_zfs_storages(facts, place[0]))
     for dataset, names in disks.items():
         doubt = _backup_doubt(facts, place[1], dataset, names)
         for name in filterfalse(tool_of_snapshot, names):
@@ -179,13 +179,13 @@ def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Dis
 
 
 def _ram_orphans(
-    facts: ClusterFacts, guests: Sequence[Guest], all_vmids: Collection[int] | None, on: Sequence[str]
+    facts: Cluster, guests: Sequence[Guest], all_vmids: Collection[int] | None, on: Sequence[str]
 ) -> Iterator[Candidate]:
     """Yield the RAM volumes on ZFS that no configuration refers to. A snapshot deletion may have left them behind.
 
     *all_vmids* holds the VMIDs of all guests in the cluster, or is None to check only *guests*.
     """
-    storages = replication_view(facts).storages.or_none
+    storages = facts.storages.or_none
     if storages is None:
         # Without the storage definitions, volumes in a configuration cannot be mapped to datasets.
         return
@@ -199,7 +199,7 @@ def _ram_orphans(
             guest, kind = selected.get((node, vmid)), OrphanKind.NO_ENTRY
             if all_vmids is not None and vmid not in all_vmids:
                 kind = OrphanKind.NO_GUEST
-            elif guest is None or guest.conf is None or guest.has_running_task:
+            elif guest is None or guest.conf is None or guest.has_running_task.is_yes:
                 # While a snapshot is being taken, its RAM volume exists before the configuration refers to it.
                 continue
             elif dataset in {
@@ -213,7 +213,7 @@ def _ram_orphans(
             yield doubt.applied_to(_candidate(facts, orphan, dataset))
 
 
-def _is_configured(facts: ClusterFacts, dataset: str, name: str) -> bool:
+def _is_configured(facts: Cluster, dataset: str, name: str) -> bool:
     """Check whether any guest that uses a volume of this name needs the snapshot, whatever the volume's VMID is."""
     return any(name in expected_snapshots(user) for user in users_of(facts, dataset))
 
@@ -227,15 +227,13 @@ def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
     return None if known else OrphanKind.NO_JOB
 
 
-def _snapshot_candidate(
-    facts: ClusterFacts, kind: OrphanKind, place: GuestLocation, dataset: str, name: str
-) -> Candidate:
+def _snapshot_candidate(facts: Cluster, kind: OrphanKind, place: GuestLocation, dataset: str, name: str) -> Candidate:
     node, vmid = place
     full = f"{dataset}@{name}"
     return _candidate(facts, Orphan(kind, node, vmid, dataset, name, _size(facts, node, full), command=""), full)
 
 
-def _candidate(facts: ClusterFacts, orphan: Orphan, destroyed: str) -> Candidate:
+def _candidate(facts: Cluster, orphan: Orphan, destroyed: str) -> Candidate:
     """Return the candidate for an orphan on ZFS. *destroyed* is the full name of its snapshot or volume."""
     return Candidate(
         orphan,
@@ -246,8 +244,8 @@ def _candidate(facts: ClusterFacts, orphan: Orphan, destroyed: str) -> Candidate
     )
 
 
-def _storages_of(facts: ClusterFacts, dataset: str) -> tuple[str, ...]:
-    storages, parent = replication_view(facts).storages.or_else({}), dataset.rpartition("/")[0]
+def _storages_of(facts: Cluster, dataset: str) -> tuple[str, ...]:
+    storages, parent = facts.storages.or_else({}), dataset.rpartition("/")[0]
     return tuple(name for name, storage in storages.items() if is_local_zfs(storage) and storage.get("pool") == parent)
 
 
@@ -255,6 +253,6 @@ def _list_command(dataset: str) -> str:
     return f"zfs list -r -t all -o name,used,creation {shlex.quote(dataset)}"
 
 
-def _size(facts: ClusterFacts, node: str, name: str) -> int | None:
+def _size(facts: Cluster, node: str, name: str) -> int | None:
     sizes = next(node_facts.get(SNAPSHOT_SIZES) for node_facts in facts.responding_nodes if node_facts.name == node)
     return sizes.or_else({}).get(name) if sizes else None

@@ -12,7 +12,6 @@ from parsers.guest_conf import GuestSnapshot
 from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_step
 from pvefleet.core.storage.operations import can_snapshot, is_volume_chain
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS, pinned_version
 from pvefleet.features.guests.placement.fit import Need, Obstacle
 from pvefleet.features.guests.placement.storage_fit import NodeStorages, node_storages
@@ -21,9 +20,9 @@ from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.features.snapshots.saved_ram import can_save_ram
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.nodes.releases import dotted
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.volumes import dataset_of, first_volume, local_disks, replicated_volumes
 
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|mp)[0-9]+|efidisk0|tpmstate0|rootfs")
@@ -34,7 +33,7 @@ _PREVENTS_SAVING_RAM = re.compile(r"hostpci[0-9]+|virtiofs[0-9]+|amd-sev|intel-t
 """Options that prevent saving a VM's RAM. A mapped PCI device does not necessarily prevent it."""
 
 
-def creation_obstacles(facts: ClusterFacts, guest: Guest, *, ram: bool) -> Iterator[Obstacle]:
+def creation_obstacles(facts: Cluster, guest: Guest, *, ram: bool) -> Iterator[Obstacle]:
     """Yield why ``qm snapshot`` or ``pct snapshot`` would fail."""
     options = guest.conf.options if guest.conf else ()
     if storages := node_storages(facts, guest.node):
@@ -47,7 +46,7 @@ def creation_obstacles(facts: ClusterFacts, guest: Guest, *, ram: bool) -> Itera
 
 
 def deletion_obstacles(
-    facts: ClusterFacts, guest: Guest, names: Iterable[str], *, after_snapshot: bool = False
+    facts: Cluster, guest: Guest, names: Iterable[str], *, after_snapshot: bool = False
 ) -> dict[str, Obstacle]:
     """Return why the deletion of each of the snapshots *names* would fail.
 
@@ -76,7 +75,7 @@ def deletion_obstacles(
     return found
 
 
-def rollback_obstacles(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Obstacle]:
+def rollback_obstacles(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Obstacle]:
     """Yield why a rollback to *snapshot* would fail, apart from newer snapshots and missing data."""
     if storages := node_storages(facts, guest.node):
         yield from filter(None, (_storage_obstacle(guest, storages, *disk) for disk in _volumes(snapshot.options)))
@@ -92,12 +91,12 @@ def rollback_obstacles(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapsho
             yield Obstacle(why, Need.HOST_PATH, (key,), fix)
 
 
-def name_conflicts_on_disk(facts: ClusterFacts, guests: Iterable[Guest], name: str) -> Mapping[int, str]:
+def name_conflicts_on_disk(facts: Cluster, guests: Iterable[Guest], name: str) -> Mapping[int, str]:
     """Return the guests that have a snapshot *name* on a disk but not in their configuration, each with a message.
 
     *facts* need REPLICATION_CONFIG, ZFS and VOLUMES.
     """
-    storages, found = replication_view(facts).storages.or_else({}), {}
+    storages, found = facts.storages.or_else({}), {}
     for guest in guests:
         pool = pools_by_node(facts).get(guest.node)
         if guest.conf is None or any(snapshot.name == name for snapshot in guest.conf.snapshots):
@@ -144,15 +143,15 @@ def _storage_obstacle(guest: Guest, storages: NodeStorages, key: str, volume: st
     return storages.obstacle(key, name)
 
 
-def _is_live_chain(facts: ClusterFacts, guest: Guest, volume: str) -> bool:
+def _is_live_chain(facts: Cluster, guest: Guest, volume: str) -> bool:
     """Check whether *volume* is a volume chain that the running VM has open."""
     if not (volume.endswith(".qcow2") and guest.conf and can_save_ram(guest)):
         return False
-    storage = replication_view(facts).storages.value.get(volume.partition(":")[0])
+    storage = facts.storages.value.get(volume.partition(":")[0])
     return is_volume_chain(storage, volume) and volume in dict(_volumes(guest.conf.options)).values()
 
 
-def _chain_obstacle(facts: ClusterFacts, guest: Guest, key: str, volume: str) -> Obstacle | None:
+def _chain_obstacle(facts: Cluster, guest: Guest, key: str, volume: str) -> Obstacle | None:
     if guest.conf is None or not _is_live_chain(facts, guest, volume):
         return None
     node = facts.responding_node(guest.node)
@@ -166,7 +165,7 @@ def _chain_obstacle(facts: ClusterFacts, guest: Guest, key: str, volume: str) ->
     return Obstacle(why, Need.SHUTDOWN, (key,), (upgrade, _shut_down(guest)))
 
 
-def _tpm_obstacle(facts: ClusterFacts, guest: Guest, newest: GuestSnapshot) -> Obstacle | None:
+def _tpm_obstacle(facts: Cluster, guest: Guest, newest: GuestSnapshot) -> Obstacle | None:
     if not _is_live_chain(facts, guest, first_volume(newest.get("tpmstate0") or "")):
         return None
     why = f"tpmstate0 is a volume chain, whose newest snapshot ({newest.name}) is in use while the VM runs"
@@ -178,11 +177,11 @@ def _shut_down(guest: Guest) -> NextStep:
 
 
 @cached_per_facts
-def _replicated_guests(facts: ClusterFacts) -> frozenset[int]:
-    return frozenset(job.guest for job in replication_view(facts).jobs)
+def _replicated_guests(facts: Cluster) -> frozenset[int]:
+    return frozenset(job.guest for job in facts.replication.jobs)
 
 
-def _replication_obstacle(facts: ClusterFacts, guest: Guest, storages: NodeStorages) -> Obstacle | None:
+def _replication_obstacle(facts: Cluster, guest: Guest, storages: NodeStorages) -> Obstacle | None:
     """Return why Proxmox VE cannot list the guest's replicated volumes, which it does before every deletion."""
     if guest.conf is None or guest.vmid not in _replicated_guests(facts):
         return None

@@ -15,13 +15,13 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.snapshots import BOOKMARKS_BLOCK_ROLLBACK, REPLICA_SNAPSHOT_IN_USE, SNAPSHOT_IN_USE
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import is_local_zfs
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node, zfs_datasets
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES, Reference, ZfsReferences
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.target_only import replicated_datasets
 from pvefleet.model.replicas.volumes import dataset_of
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
@@ -53,7 +53,7 @@ class DeletionBlockers:
     unread_replicas: tuple[str, ...] = ()
 
 
-def deletion_blockers(facts: ClusterFacts, guest: Guest, names: Iterable[str]) -> DeletionBlockers:
+def deletion_blockers(facts: Cluster, guest: Guest, names: Iterable[str]) -> DeletionBlockers:
     """Return what blocks the deletion of the snapshots *names*. *facts* need REPLICATION, ZFS and ZFS_REFERENCES."""
     cache, key = _blocker_cache(facts), (guest.vmid, frozenset(names))
     if key not in cache:
@@ -63,13 +63,13 @@ def deletion_blockers(facts: ClusterFacts, guest: Guest, names: Iterable[str]) -
 
 
 @cached_per_facts
-def _blocker_cache(_facts: ClusterFacts) -> dict[tuple[int, frozenset[str]], DeletionBlockers]:
+def _blocker_cache(_facts: Cluster) -> dict[tuple[int, frozenset[str]], DeletionBlockers]:
     """Return the initially empty cache that the findings and the premise share."""
     return {}
 
 
-def _deletion_blockers(facts: ClusterFacts, guest: Guest, snapshots: Sequence[GuestSnapshot]) -> DeletionBlockers:
-    storages = replication_view(facts).storages.or_none
+def _deletion_blockers(facts: Cluster, guest: Guest, snapshots: Sequence[GuestSnapshot]) -> DeletionBlockers:
+    storages = facts.storages.or_none
     # A guest's snapshots mostly refer to the same few disks, so each distinct option is evaluated only once.
     merged = GuestConf("", tuple({option for snapshot in snapshots for option in snapshot.options}), (), ())
     if storages is None:
@@ -91,7 +91,7 @@ def _deletion_blockers(facts: ClusterFacts, guest: Guest, snapshots: Sequence[Gu
 
 
 def _snapshot_references(
-    facts: ClusterFacts, node: str, datasets: Iterable[str], saved_ram: Mapping[str, str]
+    facts: Cluster, node: str, datasets: Iterable[str], saved_ram: Mapping[str, str]
 ) -> Iterator[tuple[str, Reference]]:
     """Yield each held or cloned ZFS snapshot of *datasets*, with the guest snapshot whose deletion destroys it."""
     for dataset in datasets:
@@ -119,7 +119,7 @@ def _saved_ram(snapshots: Iterable[GuestSnapshot], storages: Mapping[str, Storag
     }
 
 
-def rollback_points(facts: ClusterFacts, node: str, datasets: Iterable[str], name: str) -> RollbackPoints:
+def rollback_points(facts: Cluster, node: str, datasets: Iterable[str], name: str) -> RollbackPoints:
     """Return the position of snapshot *name* on each of the node's *datasets* that has it."""
     pool = pools_by_node(facts).get(node)
     on_disk = (snapshot for dataset in datasets for snapshot in (pool.snapshots.get(dataset, ()) if pool else ()))
@@ -127,7 +127,7 @@ def rollback_points(facts: ClusterFacts, node: str, datasets: Iterable[str], nam
 
 
 def rollback_blocker_findings(
-    facts: ClusterFacts, guest: Guest, datasets: Sequence[str], name: str, *, deleted_first: Collection[str]
+    facts: Cluster, guest: Guest, datasets: Sequence[str], name: str, *, deleted_first: Collection[str]
 ) -> Iterator[Finding]:
     """Yield the permanent references that are newer than snapshot *name*, such as holds on replication snapshots.
 
@@ -145,7 +145,7 @@ def rollback_blocker_findings(
                 yield _in_use_finding(guest, newer, node, references)
 
 
-def why_unread(facts: ClusterFacts, node: str, datasets: Collection[str]) -> str:
+def why_unread(facts: Cluster, node: str, datasets: Collection[str]) -> str:
     """Return why the snapshots or references of the node's *datasets* are unknown, or an empty string."""
     if not datasets:
         return ""
@@ -155,25 +155,25 @@ def why_unread(facts: ClusterFacts, node: str, datasets: Collection[str]) -> str
     return _why_unlisted(node, datasets, pool.datasets) or _why_references_unread(facts, node, datasets)
 
 
-def unread_replicas(facts: ClusterFacts, guest: Guest, datasets: Sequence[str]) -> tuple[str, ...]:
+def unread_replicas(facts: Cluster, guest: Guest, datasets: Sequence[str]) -> tuple[str, ...]:
     """Return the replication targets on which the guest's *datasets* could not be checked."""
     copies = _copies(facts, guest, datasets)
     return tuple(node for node in copies if node != guest.node and why_unread(facts, node, copies[node]))
 
 
-def snapshots_are_unreferenced(facts: ClusterFacts, *, node: str, snapshots: Collection[str]) -> Verdict:
+def snapshots_are_unreferenced(facts: Cluster, *, node: str, snapshots: Collection[str]) -> Verdict:
     """Check that the *snapshots*, given as ``DATASET@NAME``, have neither holds nor clones."""
     datasets = sorted({snapshot.partition("@")[0] for snapshot in snapshots})
     found = (reference for dataset in datasets for reference in _references_of(facts, node, dataset))
     return _verdict(facts, node, datasets, [reference for reference in found if reference.name in snapshots])
 
 
-def has_no_newer_references(facts: ClusterFacts, *, node: str, points: RollbackPoints) -> Verdict:
+def has_no_newer_references(facts: Cluster, *, node: str, points: RollbackPoints) -> Verdict:
     """Check that no bookmark, held snapshot or cloned snapshot is newer than the target of a rollback."""
     return _verdict(facts, node, [dataset for dataset, _ in points], list(_newer_than(facts, node, points)))
 
 
-def _verdict(facts: ClusterFacts, node: str, datasets: Collection[str], blocking: Sequence[Reference]) -> Verdict:
+def _verdict(facts: Cluster, node: str, datasets: Collection[str], blocking: Sequence[Reference]) -> Verdict:
     if reason := _why_references_unread(facts, node, datasets):
         return unmet(reason)
     if permanent := [line for reference in blocking for line in _describe(reference)]:
@@ -181,7 +181,7 @@ def _verdict(facts: ClusterFacts, node: str, datasets: Collection[str], blocking
     return unmet(f"{node}: {blocking[0].name} is held, probably by a running zfs send") if blocking else MET
 
 
-def _why_references_unread(facts: ClusterFacts, node: str, datasets: Collection[str]) -> str:
+def _why_references_unread(facts: Cluster, node: str, datasets: Collection[str]) -> str:
     references = _references_by_node(facts).get(node)
     if references is None:
         return f"the ZFS holds, clones and bookmarks on {node} could not be read"
@@ -195,24 +195,24 @@ def _why_unlisted(node: str, datasets: Iterable[str], listing: Collection[str]) 
 
 
 @cached_per_facts
-def _references_by_node(facts: ClusterFacts) -> Mapping[str, ZfsReferences | None]:
+def _references_by_node(facts: Cluster) -> Mapping[str, ZfsReferences | None]:
     """Return the references of each responding node, or None if they could not be read."""
     return {node.name: node[ZFS_REFERENCES].or_none for node in facts.responding_nodes}
 
 
-def _references_of(facts: ClusterFacts, node: str, dataset: str) -> tuple[Reference, ...]:
+def _references_of(facts: Cluster, node: str, dataset: str) -> tuple[Reference, ...]:
     references = _references_by_node(facts).get(node)
     return references.by_dataset.get(dataset, ()) if references else ()
 
 
-def _newer_than(facts: ClusterFacts, node: str, points: RollbackPoints) -> Iterator[Reference]:
+def _newer_than(facts: Cluster, node: str, points: RollbackPoints) -> Iterator[Reference]:
     for dataset, txg in points:
         yield from (reference for reference in _references_of(facts, node, dataset) if reference.txg > txg)
 
 
-def _copies(facts: ClusterFacts, guest: Guest, datasets: Sequence[str]) -> Mapping[str, Sequence[str]]:
+def _copies(facts: Cluster, guest: Guest, datasets: Sequence[str]) -> Mapping[str, Sequence[str]]:
     """Map the guest's node to *datasets*, and each replication target to the datasets that are replicated."""
-    view = replication_view(facts)
+    view = facts.replication
     targets = [effective_target(view, job) for job in view.jobs_of(guest.vmid) if not job.remove_job]
     if not targets or guest.conf is None:
         return {guest.node: datasets}

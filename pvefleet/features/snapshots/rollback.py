@@ -27,7 +27,6 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, OnResume
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -83,6 +82,7 @@ from pvefleet.features.snapshots.rollback_checks import (
 )
 from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.runs import detached_tasks as tasks
 from pvefleet.model.verdict import MET, Check, Verdict, blocked, failed_permanently, unmet
@@ -162,7 +162,7 @@ class RollbackGuest(Procedure[Premise]):
         """Require the guest and the snapshot name, because all data written since the snapshot is lost."""
         return Confirmation(f"{self.guest} {self.snapshot}")
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Return the data that is lost and the guest's downtime."""
         guest = select_single_guest(facts, self.guest)
         snapshot, name = require_snapshot(guest, self.snapshot), premise.place.label
@@ -181,7 +181,7 @@ class RollbackGuest(Procedure[Premise]):
             lines.append(f"newer snapshots are deleted: {listed(premise.newer.names)}")
         return (*lines, *guest_stop_impact(facts, _interrupted(guest)))
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         guest = select_single_guest(facts, self.guest)
         snapshot = require_snapshot(guest, self.snapshot)
         # A rollback removes each thin volume before it creates the new one.
@@ -201,7 +201,7 @@ class RollbackGuest(Procedure[Premise]):
         deletions = [(_during_deletions(facts, guest, newer), newer)]
         yield from (finding for finding in removal_findings(facts, deletions) if finding not in findings)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         guest = select_single_guest(facts, self.guest)
         snapshot = require_snapshot(guest, self.snapshot)
         # A rollback may start the guest, and restores the snapshot's onboot setting.
@@ -254,7 +254,7 @@ class RollbackGuest(Procedure[Premise]):
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
         return (premise.place.vmid,)
 
-    def _obstacles(self, facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:
+    def _obstacles(self, facts: Cluster, guest: Guest) -> Iterator[Obstacle]:
         for snapshot in guest.conf.snapshots if guest.conf else ():
             if snapshot.name == self.snapshot:
                 yield from rollback_obstacles(facts, guest, snapshot)
@@ -315,7 +315,7 @@ def _interrupted(guest: Guest) -> tuple[int, ...]:
     return () if guest.state is GuestState.STOPPED else (guest.vmid,)
 
 
-def _during_deletions(facts: ClusterFacts, guest: Guest, names: Sequence[str]) -> Guest:
+def _during_deletions(facts: Cluster, guest: Guest, names: Sequence[str]) -> Guest:
     """Return the guest as stopped if the deletion of *names* requires that. The rollback would stop it anyway."""
     must_stop = any(obstacle.need is Need.SHUTDOWN for obstacle in deletion_obstacles(facts, guest, names).values())
     return replace(guest, state=GuestState.STOPPED) if must_stop else guest
@@ -329,7 +329,7 @@ def _with_reference_gate(step: ActionStep, premise: Premise) -> ActionStep:
     return step.with_gate(check, reads={ZFS_REFERENCES})
 
 
-def _promises(facts: ClusterFacts, after_rollback: GuestPromise, requested_state: str) -> tuple[GuestPromise, ...]:
+def _promises(facts: Cluster, after_rollback: GuestPromise, requested_state: str) -> tuple[GuestPromise, ...]:
     """Return the guest's final state. HA enforces its requested state, and may start the guest on another node."""
     if requested_state in ("", release_guests.IGNORED):
         return (after_rollback,)
@@ -338,7 +338,7 @@ def _promises(facts: ClusterFacts, after_rollback: GuestPromise, requested_state
     return (by_ha,) if crm_commands.crm_accepts_commands(facts).met or by_ha.running == after_rollback.running else ()
 
 
-def _requested_ha_state(facts: ClusterFacts, guest: Guest) -> str | None:
+def _requested_ha_state(facts: Cluster, guest: Guest) -> str | None:
     """Return the guest's requested HA state: empty if it is not an HA resource, and None if that is unknown."""
     try:
         return release_guests.requested_state(facts, sid=sid_of(guest))
@@ -346,7 +346,7 @@ def _requested_ha_state(facts: ClusterFacts, guest: Guest) -> str | None:
         return None
 
 
-def is_free_to_roll_back(facts: ClusterFacts, *, node: str, vmid: int, task: str, repeats: bool) -> Verdict:
+def is_free_to_roll_back(facts: Cluster, *, node: str, vmid: int, task: str, repeats: bool) -> Verdict:
     """Check that the guest can be changed.
 
     A stale rollback lock does not block if the plan has shown it (*repeats*), or if this run's *task* has failed.
@@ -356,7 +356,7 @@ def is_free_to_roll_back(facts: ClusterFacts, *, node: str, vmid: int, task: str
     return guest_marks.is_free_to_change(facts, node=node, vmid=vmid, removable_locks=removable)
 
 
-def rollback_succeeded(facts: ClusterFacts, *, node: str, vmid: int, task: str) -> Verdict:
+def rollback_succeeded(facts: Cluster, *, node: str, vmid: int, task: str) -> Verdict:
     """Check that the rollback task succeeded. A failure due to a lock, a busy disk or lost quorum may be retried."""
     verdict = tasks.not_failed(facts, node=node, task=task)
     if verdict.met or not verdict.final:
@@ -376,7 +376,7 @@ def _users_command(dataset: str) -> str:
     return f"lsblk /dev/zvol/{dataset}; fuser -v /dev/zvol/{dataset}"
 
 
-def current_parent_is(facts: ClusterFacts, *, node: str, vmid: int, name: str, task: str) -> Verdict:
+def current_parent_is(facts: Cluster, *, node: str, vmid: int, name: str, task: str) -> Verdict:
     """Check that the snapshot *name* is the parent of the guest's current state, as the rollback *task* leaves it."""
     guest = guest_marks.marked_guest(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:

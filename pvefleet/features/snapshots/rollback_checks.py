@@ -25,7 +25,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.storage.operations import rolls_back_only_to_newest
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.replicas.snapshot_disks import (
     REPLICATION_PREFIX,
     jobs_of,
@@ -42,8 +41,8 @@ from pvefleet.features.snapshots.prerequisites import rollback_obstacles
 from pvefleet.features.snapshots.rollback_space import rollback_space_findings
 from pvefleet.features.snapshots.unread_storages import unread_volume_findings
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.replicas.jobs import replication_view
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,13 +72,13 @@ def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
     return found
 
 
-def blocking_snapshots(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> BlockingSnapshots:
+def blocking_snapshots(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> BlockingSnapshots:
     """Return the newer snapshots that block a rollback to *snapshot*. *facts* need ZFS and REPLICATION."""
-    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages.or_else({})
+    pool, storages = pools_by_node(facts).get(guest.node), facts.storages.or_else({})
     snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.conf.snapshots} if guest.conf else {}
     newer = dict.fromkeys(_newer_in_config(guest, snapshot, storages), 0)
     foreign = []
-    replication = replication_view(facts)
+    replication = facts.replication
     may_have_job = replication.file is None or any(job.guest == guest.vmid for job in replication.jobs)
     for dataset in zfs_datasets(snapshot, storages):
         on_disk = pool.snapshots.get(dataset, ()) if pool else ()
@@ -96,14 +95,14 @@ def blocking_snapshots(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapsho
     return BlockingSnapshots(tuple(newest_first), tuple(foreign))
 
 
-def snapshot_datasets(facts: ClusterFacts, snapshot: GuestSnapshot) -> tuple[str, ...]:
+def snapshot_datasets(facts: Cluster, snapshot: GuestSnapshot) -> tuple[str, ...]:
     """Return the local ZFS datasets that a rollback to *snapshot* changes."""
-    return zfs_datasets(snapshot, replication_view(facts).storages.or_else({}))
+    return zfs_datasets(snapshot, facts.storages.or_else({}))
 
 
-def why_disks_unread(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> str:
+def why_disks_unread(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> str:
     """Return why blockers on the ZFS disks to roll back would go unnoticed, or an empty string."""
-    if not replication_view(facts).storages.is_read:
+    if not facts.storages.is_read:
         return "storage.cfg could not be read"
     return references.why_unread(facts, guest.node, snapshot_datasets(facts, snapshot))
 
@@ -121,7 +120,7 @@ def _newer_in_config(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[st
             yield other.name
 
 
-def rollback_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
+def rollback_findings(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
     """Yield findings for what blocks the rollback and for what it destroys."""
     subject, name = str(guest.vmid), f"{TYPE_LABELS[guest.type]} {guest.vmid}"
     writable = cluster_health.is_pmxcfs_writable(facts, node=guest.node)

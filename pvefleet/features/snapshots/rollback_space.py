@@ -11,25 +11,24 @@ from pvefleet.core.advice import accept_step, manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.snapshots import FREE_SPACE_UNKNOWN, ROLLBACK_IMPOSSIBLE
 from pvefleet.core.storage.operations import rollback_bytes
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.replicas.state import bytes_of
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.volume_snapshots import storage_listings
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.volumes import first_volume, is_volume, split_properties
 
 _GIB = 2**30
 
 
 def rollback_space_findings(
-    facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot, *, deleted_first: Collection[str]
+    facts: Cluster, guest: Guest, snapshot: GuestSnapshot, *, deleted_first: Collection[str]
 ) -> Iterator[Finding]:
     """Yield a finding for each storage that lacks the space for the rollback, or whose free space is unknown.
 
     The snapshots in *deleted_first* release their volumes before the rollback.
     """
-    storages, name = replication_view(facts).storages.value, f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    storages, name = facts.storages.value, f"{TYPE_LABELS[guest.type]} {guest.vmid}"
     free = {listing.storage: listing.free_bytes for listing in storage_listings(facts, guest.node)}
     deleted = [other for other in (guest.conf.snapshots if guest.conf else ()) if other.name in deleted_first]
     for storage in storages.values():

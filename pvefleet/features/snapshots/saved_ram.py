@@ -9,11 +9,10 @@ from parsers.storage_cfg import Storage
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.snapshots import SAVED_RAM_BREAKS_REPLICATION
 from pvefleet.core.storage.types import is_local_zfs, is_shared
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.listing import memory_mib
 from pvefleet.features.guests.storages import RamStates, storages_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.replicas.jobs import replication_view
 
 _MIB = 2**20
 _EXTRA_MIB = 500
@@ -42,9 +41,9 @@ def storage_of_memory(conf: GuestConf, storages: Mapping[str, Storage]) -> str:
     return chosen.get(True) or chosen.get(False) or "local"
 
 
-def saved_memory(facts: ClusterFacts, guests: Iterable[Guest]) -> RamStates:
+def saved_memory(facts: Cluster, guests: Iterable[Guest]) -> RamStates:
     """Return the storage and the volume size for each of *guests* whose RAM can be saved."""
-    storages = replication_view(facts).storages.value
+    storages = facts.storages.value
     return {
         guest.vmid: (storage_of_memory(guest.conf, storages), (2 * (memory_mib(guest.conf) or 0) + _EXTRA_MIB) * _MIB)
         for guest in guests
@@ -53,7 +52,7 @@ def saved_memory(facts: ClusterFacts, guests: Iterable[Guest]) -> RamStates:
 
 
 def ram_replication_blockers(
-    facts: ClusterFacts, guests: Iterable[Guest], *, accepted: Collection[str]
+    facts: Cluster, guests: Iterable[Guest], *, accepted: Collection[str]
 ) -> Mapping[int, str]:
     """Return the VMs of :func:`memory_findings` with the reasons, except those *accepted* as ``CODE:SUBJECT``."""
     found = {}
@@ -64,18 +63,18 @@ def ram_replication_blockers(
     return found
 
 
-def memory_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Finding]:
+def memory_findings(facts: Cluster, guests: Iterable[Guest]) -> Iterator[Finding]:
     """Yield a finding for each replicated VM whose saved RAM could not be replicated. *facts* need REPLICATION."""
-    replication = replication_view(facts)
+    replication = facts.replication
     on_zfs = next((storage.id for storage in replication.storages.value.values() if is_local_zfs(storage)), "")
     for vmid, reason in _ram_not_replicable(facts, guests).items():
         message = f"replication of VM {vmid} would fail: {reason}"
         yield SAVED_RAM_BREAKS_REPLICATION.finding(str(vmid), message, node=replication.node_of(vmid), storage=on_zfs)
 
 
-def _ram_not_replicable(facts: ClusterFacts, guests: Iterable[Guest]) -> Mapping[int, str]:
-    storages = replication_view(facts).storages.value
-    replicated = {job.guest for job in replication_view(facts).jobs if not job.remove_job}
+def _ram_not_replicable(facts: Cluster, guests: Iterable[Guest]) -> Mapping[int, str]:
+    storages = facts.storages.value
+    replicated = {job.guest for job in facts.replication.jobs if not job.remove_job}
     found = {}
     for guest in guests:
         if guest.vmid in replicated and guest.conf is not None and can_save_ram(guest):

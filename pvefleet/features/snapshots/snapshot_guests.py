@@ -19,7 +19,6 @@ from pvefleet.core.findings.snapshots import (
 )
 from pvefleet.core.formatting import count, selector_for
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.findings import outside_guest_findings, outside_owner_findings
 from pvefleet.features.guests.locks.kinds import HIBERNATED, unlock_advice
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node, zfs_datasets
@@ -27,12 +26,11 @@ from pvefleet.features.guests.selection import SelectedGuests
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.snapshots.listing import taken_at
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.replicas.jobs import replication_view
 
 
-def selection_findings(facts: ClusterFacts, chosen: SelectedGuests) -> Iterator[Finding]:
+def selection_findings(facts: Cluster, chosen: SelectedGuests) -> Iterator[Finding]:
     """Yield the findings about the selected guests. A finding about one guest does not block the others."""
     subject = facts.cluster or "cluster"
     if chosen.templates:
@@ -56,7 +54,7 @@ def selection_findings(facts: ClusterFacts, chosen: SelectedGuests) -> Iterator[
             evidence,
         )
     locked = [guest for guest in chosen.guests if guest.lock and guest.node not in unwritable]
-    stale = {guest.vmid: guest.lock for guest in locked if guest.has_running_task is False}
+    stale = {guest.vmid: guest.lock for guest in locked if guest.has_running_task.is_no}
     held = {guest.vmid: guest.lock for guest in locked if guest.vmid not in stale}
     first = next((guest for guest in locked if guest.vmid in stale and guest.lock != HIBERNATED), None)
     fix: Fix = (pvefleet_step("Resume each hibernated VM", TaskCall("guest.resume {guests}")),)
@@ -108,7 +106,7 @@ def incomplete_namesakes(chosen: Iterable[Guest], name: str) -> dict[int, str]:
     return {
         guest.vmid: f"guest {guest.vmid} has an incomplete snapshot named {name}, which must be deleted first"
         for guest in chosen
-        if guest.conf and guest.has_running_task is False
+        if guest.conf and guest.has_running_task.is_no
         if any(snapshot.name == name and snapshot.snapstate for snapshot in guest.conf.snapshots)
     }
 
@@ -119,7 +117,7 @@ def incomplete_namesake_findings(chosen: Iterable[Guest], name: str) -> Iterator
         yield SNAPSHOT_INCOMPLETE.finding(f"{vmid}/{name}", message, guest=vmid, snapshot=name)
 
 
-def time_spread_note(facts: ClusterFacts, vmids: Collection[int], *, name: str, with_ram: Collection[int] = ()) -> str:
+def time_spread_note(facts: Cluster, vmids: Collection[int], *, name: str, with_ram: Collection[int] = ()) -> str:
     """Return a note that states how much time lay between the snapshots *name* of these guests.
 
     Args:
@@ -128,7 +126,7 @@ def time_spread_note(facts: ClusterFacts, vmids: Collection[int], *, name: str, 
             after it has ended, and only ZFS records that time.
     """
     times: list[int] = []
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         snapshots = guest.conf.snapshots if guest.vmid in vmids and guest.conf else ()
         for snapshot in snapshots:
             if snapshot.name == name and guest.vmid not in with_ram:
@@ -147,9 +145,9 @@ def time_spread_note(facts: ClusterFacts, vmids: Collection[int], *, name: str, 
     )
 
 
-def _taken_on_disks(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> list[int]:
+def _taken_on_disks(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> list[int]:
     """Return when the snapshot was taken on each disk, or an empty list if the time is unknown for any disk."""
-    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages.or_none
+    pool, storages = pools_by_node(facts).get(guest.node), facts.storages.or_none
     if pool is None or storages is None:
         return []
     on_zfs = zfs_datasets(snapshot, storages)

@@ -13,7 +13,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.core.storage.operations import has_listed_snapshots, may_have_snapshots
 from pvefleet.core.storage.types import is_local_zfs
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
@@ -21,12 +20,12 @@ from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.guests.volume_snapshots import storage_listings
 from pvefleet.features.guests.volume_users import disk_name
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.replicas.jobs import replication_view
 
 
 def unread_storage_findings(
-    facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str], *, everywhere: bool
+    facts: Cluster, guests: Iterable[Guest], on: Sequence[str], *, everywhere: bool
 ) -> Iterator[Finding]:
     """Yield a finding for each unread storage on which *guests* have disks, or with *everywhere* for any storage.
 
@@ -44,9 +43,9 @@ def unread_storage_findings(
     return _findings(facts, expected)
 
 
-def unread_volume_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
+def unread_volume_findings(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
     """Yield a finding for each storage other than ZFS that should list a disk of *snapshot*, but does not."""
-    storages = replication_view(facts).storages.value
+    storages = facts.storages.value
     expected = (
         (guest.node, storage, volume)
         for storage, volume in volumes_of(snapshot)
@@ -55,15 +54,14 @@ def unread_volume_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSna
     return _findings(facts, expected)
 
 
-def unread_zfs_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
+def unread_zfs_storages(facts: Cluster, name: str) -> tuple[str, ...]:
     """Return the ZFS storages that are enabled on a responding node but were not listed, if the node has ZFS."""
-    node = next(node for node in facts.responding_nodes if node.name == name)
-    zfs = node.get(ZFS)
-    if zfs is None or zfs.datasets.kind is ProblemKind.ABSENT:
+    node = facts.node(name)
+    if node.lacks_zfs or not node.has(ZFS):
         return ()
     return tuple(
         storage.id
-        for storage in replication_view(facts).storages.or_else({}).values()
+        for storage in facts.storages.or_else({}).values()
         if is_local_zfs(storage)
         and not storage.disabled
         and (not storage.nodes or node.pve_name in storage.nodes)
@@ -71,7 +69,7 @@ def unread_zfs_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
     )
 
 
-def _findings(facts: ClusterFacts, expected: Iterable[tuple[str, str, str]]) -> Iterator[Finding]:
+def _findings(facts: Cluster, expected: Iterable[tuple[str, str, str]]) -> Iterator[Finding]:
     """Yield one finding for each unread storage. *expected* holds a node, a storage, and a volume or ""."""
     reasons: dict[str, dict[str, str]] = {}
     for node, storage, volume in sorted(expected):
@@ -83,8 +81,8 @@ def _findings(facts: ClusterFacts, expected: Iterable[tuple[str, str, str]]) -> 
         yield STORAGE_SNAPSHOTS_UNREAD.finding(storage, message, evidence, node=next(iter(by_node)))
 
 
-def _why_unread(facts: ClusterFacts, node: str, storage_id: str, volume: str) -> str:
-    storage = replication_view(facts).storages.or_else({}).get(storage_id)
+def _why_unread(facts: Cluster, node: str, storage_id: str, volume: str) -> str:
+    storage = facts.storages.or_else({}).get(storage_id)
     if storage is not None and not may_have_snapshots(storage):
         return ""
     if storage is not None and is_local_zfs(storage):
@@ -107,7 +105,7 @@ def _why_unread(facts: ClusterFacts, node: str, storage_id: str, volume: str) ->
 
 
 @cached_per_facts
-def _listed_disks(facts: ClusterFacts) -> Mapping[tuple[str, str], frozenset[str]]:
+def _listed_disks(facts: Cluster) -> Mapping[tuple[str, str], frozenset[str]]:
     """Return the disks in each complete listing, by node and storage."""
     return {
         (node.name, listing.storage): frozenset(map(disk_name, listing.names))

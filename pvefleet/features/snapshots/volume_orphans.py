@@ -10,7 +10,6 @@ from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.naming import Place, snapshot_places
 from pvefleet.core.storage.types import Backend, directory_of, is_shared, type_named, uses_volume_chain
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.features.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
@@ -26,9 +25,8 @@ from pvefleet.features.guests.volume_users import disk_name, search_command, use
 from pvefleet.features.snapshots.orphan_proof import IN_VOLUME_CHAIN, Candidate, missing_on_disk
 from pvefleet.features.snapshots.report import Orphan, OrphanKind
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.volumes import first_volume, is_volume
 
 _FOREIGN_USER = "a host outside the cluster may use the shared storage {}"
@@ -46,7 +44,7 @@ class _Contents:
         return disk_name(volume) in self.disks and self.places.isdisjoint(snapshot_places(self.type, volume, snapshot))
 
 
-def guest_orphans(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Candidate]:
+def guest_orphans(facts: Cluster, guests: Iterable[Guest]) -> Iterator[Candidate]:
     """Yield the differences between the disks and the configuration of each guest, as its own node reports them."""
     for guest in guests:
         if guest.conf is None:
@@ -54,7 +52,7 @@ def guest_orphans(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Cand
         known = expected_snapshots(guest)
         for candidate in _unreferenced(facts).get(guest.node, {}).get(guest.vmid, ()):
             # While a snapshot is being taken, its RAM volume exists before the configuration refers to it.
-            if not (guest.has_running_task if candidate.deletes_volume else candidate.orphan.snapshot in known):
+            if not (guest.has_running_task.is_yes if candidate.deletes_volume else candidate.orphan.snapshot in known):
                 yield candidate
         for snapshot in guest.conf.snapshots:
             inspection = f"{PROGRAMS[guest.type]} config {guest.vmid} --snapshot {snapshot.name}"
@@ -62,7 +60,7 @@ def guest_orphans(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Cand
                 yield missing_on_disk(facts, guest, snapshot.name, disk, inspection)
 
 
-def volumes_missing_snapshot(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
+def volumes_missing_snapshot(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
     """Return the guest's existing disks that lack *snapshot*, although it is in the configuration.
 
     If the VOLUMES section was not read, nothing is known to be missing and the result is empty.
@@ -77,11 +75,11 @@ def volumes_missing_snapshot(facts: ClusterFacts, guest: Guest, snapshot: GuestS
     )
 
 
-def missing_guest_orphans(facts: ClusterFacts, on: Sequence[str]) -> Iterator[Candidate]:
+def missing_guest_orphans(facts: Cluster, on: Sequence[str]) -> Iterator[Candidate]:
     """Yield the snapshots of guests that do not exist. *facts* need VOLUMES and REPLICATION."""
-    storages, reported_by = replication_view(facts).storages.or_else({}), dict[str, str]()
+    storages, reported_by = facts.storages.or_else({}), dict[str, str]()
     for node, by_vmid in _unreferenced(facts).items():
-        missing = (vmid for vmid in by_vmid if vmid not in guests_by_vmid(facts) and (not on or node in on))
+        missing = (vmid for vmid in by_vmid if vmid not in facts.guests_by_vmid and (not on or node in on))
         for candidate in (candidate for vmid in missing for candidate in by_vmid[vmid]):
             found = replace(candidate, orphan=replace(candidate.orphan, kind=OrphanKind.NO_GUEST))
             (storage,) = candidate.storages
@@ -93,7 +91,7 @@ def missing_guest_orphans(facts: ClusterFacts, on: Sequence[str]) -> Iterator[Ca
 
 
 @cached_per_facts
-def _contents(facts: ClusterFacts) -> Mapping[str, Mapping[str, _Contents]]:
+def _contents(facts: Cluster) -> Mapping[str, Mapping[str, _Contents]]:
     """Return the contents of each complete listing, by node and storage."""
     return {
         node.name: {
@@ -106,7 +104,7 @@ def _contents(facts: ClusterFacts) -> Mapping[str, Mapping[str, _Contents]]:
 
 
 @cached_per_facts
-def _unreferenced(facts: ClusterFacts) -> Mapping[str, Mapping[int, Sequence[Candidate]]]:
+def _unreferenced(facts: Cluster) -> Mapping[str, Mapping[int, Sequence[Candidate]]]:
     """Return the snapshots and RAM states that no configuration refers to on any storage, by node and VMID."""
     listings = {node.name: _without_aliases(facts, node.name) for node in facts.responding_nodes}
     in_use = _places_in_use(facts, {listing.type for on_node in listings.values() for listing in on_node})
@@ -128,11 +126,11 @@ def _unreferenced(facts: ClusterFacts) -> Mapping[str, Mapping[int, Sequence[Can
     return found
 
 
-def _places_in_use(facts: ClusterFacts, storage_types: Iterable[str]) -> set[Place]:
+def _places_in_use(facts: Cluster, storage_types: Iterable[str]) -> set[Place]:
     """Return where storages of these types would keep the snapshots that the guests' configurations need."""
     places: set[Place] = set()
     for storage_type in storage_types:
-        for guest in guest_inventory(facts).guests:
+        for guest in facts.guests:
             if guest.conf is None:
                 continue
             volumes = set(volumes_of(guest.conf)).union(*map(volumes_of, guest.conf.snapshots))
@@ -142,9 +140,9 @@ def _places_in_use(facts: ClusterFacts, storage_types: Iterable[str]) -> set[Pla
 
 
 @cached_per_facts
-def _configured_disks(facts: ClusterFacts) -> frozenset[tuple[str, str]]:
+def _configured_disks(facts: Cluster) -> frozenset[tuple[str, str]]:
     """Return the storage and name of each disk in any guest's configuration, including unused disks."""
-    configs = (guest.conf for guest in guest_inventory(facts).guests if guest.conf)
+    configs = (guest.conf for guest in facts.guests if guest.conf)
     options: set[tuple[str, str]] = set()
     for conf in configs:
         options.update(conf.options, *(snapshot.options for snapshot in conf.snapshots))
@@ -156,7 +154,7 @@ def _backend(listing: StorageVolumes) -> Backend:
     return type_named(listing.type).backend
 
 
-def _without_aliases(facts: ClusterFacts, node: str) -> list[StorageVolumes]:
+def _without_aliases(facts: Cluster, node: str) -> list[StorageVolumes]:
     """Return a node's listings, in which a volume that several storages have is left to only one of them.
 
     That is the storage on which a guest uses the volume. Older recordings also list thin volumes for a thick storage.
@@ -175,9 +173,9 @@ def _without_aliases(facts: ClusterFacts, node: str) -> list[StorageVolumes]:
     return result
 
 
-def _identities(facts: ClusterFacts, listing: StorageVolumes) -> dict[str, tuple[str, str]]:
+def _identities(facts: Cluster, listing: StorageVolumes) -> dict[str, tuple[str, str]]:
     """Return a key for each listed name. Two storages have the same key only for the same volume or snapshot."""
-    storage, image_ids = replication_view(facts).storages.or_else({}).get(listing.storage), dict(listing.image_ids)
+    storage, image_ids = facts.storages.or_else({}).get(listing.storage), dict(listing.image_ids)
     group = storage.get("vgname") if storage else None
     container = f"group {group}" if group else f"storage {listing.storage}"
     return {name: (image_ids.get(name.partition("@")[0], container), name) for name in listing.names}
@@ -195,11 +193,11 @@ def _ram_candidate(node: str, listing: StorageVolumes, ram: DiskSnapshot) -> Can
     return Candidate(orphan, command, search_command(volume), (listing.storage,), deletes_volume=True, doubt=doubt)
 
 
-def _snapshot_candidate(facts: ClusterFacts, node: str, listing: StorageVolumes, snapshot: DiskSnapshot) -> Candidate:
+def _snapshot_candidate(facts: Cluster, node: str, listing: StorageVolumes, snapshot: DiskSnapshot) -> Candidate:
     orphan = Orphan(
         OrphanKind.NO_ENTRY, node, snapshot.vmid, f"{listing.storage}:{snapshot.disk}", snapshot.name, None, command=""
     )
-    storage = replication_view(facts).storages.or_else({}).get(listing.storage)
+    storage = facts.storages.or_else({}).get(listing.storage)
     argv = _removal_argv(storage, listing, snapshot) if storage else ()
     doubt = "" if argv else f"the command for storage {listing.storage} is unknown"
     inspection = search_command(snapshot.disk)

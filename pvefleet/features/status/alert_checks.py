@@ -9,15 +9,15 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.agent import ALERT_DELIVERY_FAILS, ALERTS_DROPPED, ALERTS_MISSING, ALERTS_UNTESTED
 from pvefleet.core.formatting import count, listed, span
 from pvefleet.facts.agent.alerts import ALERT_STATUS, Channel, NodeAlerts
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.status.health_check import HealthCheck
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import in_no_cluster
 
 _DROPPED_SECONDS = 86400
 """How long dropped alerts are reported."""
 
 
-def alert_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def alert_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings about alert delivery: one for each channel and cause, not for each node."""
     agents = {node.name: alerts for node in facts.responding_nodes if (alerts := node[ALERT_STATUS].or_none)}
     untested: dict[str, list[str]] = {}

@@ -16,7 +16,6 @@ from pvefleet.core.formatting import count, span
 from pvefleet.core.objectives import GuestObjectives
 from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -38,11 +37,10 @@ from pvefleet.features.status.guest_objectives import IsWaived, Violation, check
 from pvefleet.features.status.health_check import HealthCheck
 from pvefleet.features.status.sources.backup_keys import BACKUP_KEYS
 from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.identity import creation_time
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.nodes.health import unread_source_findings
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.volumes import replicated_volumes
 
 _VOLATILE_PATHS = ("/run/", "/var/run/", "/dev/shm/", "/proc/", "/sys/")
@@ -71,11 +69,11 @@ class _Checks:
     objectives: GuestObjectives
     is_waived: IsWaived
 
-    def job_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def job_findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the findings about guests without a job and about failed backups."""
         guests, selector_findings = self._guests_to_back_up(facts)
         yield from selector_findings
-        if guest_inventory(facts).pools is None:
+        if facts.guest_inventory.pools is None:
             for node in facts.responding_nodes:
                 yield from unread_source_findings(node, (node[GUEST_CONFIGS].pools,))
         required = self.objectives.backup_rpo_seconds is not None
@@ -109,7 +107,7 @@ class _Checks:
         for kind, violations in failed.items():
             yield from grouped_findings(facts, kind, "the last backup of {guests} failed", violations, self.is_waived)
 
-    def age_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def age_findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the findings about backups that are old or missing, or whose age is unknown."""
         rpo = self.objectives.backup_rpo_seconds
         limit, now = rpo or _OLD_SECONDS, _now(facts)
@@ -135,9 +133,9 @@ class _Checks:
         kind = kinds.BACKUP_RPO_UNKNOWN if rpo else kinds.BACKUP_AGE_UNKNOWN
         yield from grouped_findings(facts, kind, "the backup age of {guests} is unknown", unknown, self.is_waived)
 
-    def disk_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def disk_findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the disks of backed-up guests that neither a backup nor a replica holds."""
-        view, coverage, partly_saved = replication_view(facts), job_coverage(facts), []
+        view, coverage, partly_saved = facts.replication, job_coverage(facts), []
         if view.file is None or not view.storages.is_read:
             return
         replicated = {job.guest for job in view.jobs if not job.remove_job}
@@ -156,7 +154,7 @@ class _Checks:
         message = "some disks of {guests} are neither backed up nor replicated"
         yield from grouped_findings(facts, kinds.DISKS_WITHOUT_COPY, message, partly_saved, self.is_waived)
 
-    def snapshot_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def snapshot_findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield the findings about guests with many snapshots."""
         limit, exempt = self.objectives.max_snapshots, self.objectives.max_snapshots_exempt
         guests, selector_findings = checked_guests(facts, exempt, "max_snapshots_exempt", SNAPSHOT_EXEMPTION_IGNORED)
@@ -175,11 +173,11 @@ class _Checks:
             kind, message = SNAPSHOTS_PILED_UP, "snapshots have piled up on {guests}"
         yield from grouped_findings(facts, kind, message, piled, self.is_waived)
 
-    def _guests_to_back_up(self, facts: ClusterFacts) -> tuple[list[Guest], list[Finding]]:
+    def _guests_to_back_up(self, facts: Cluster) -> tuple[list[Guest], list[Finding]]:
         return checked_guests(facts, self.objectives.backup_exempt, "backup_exempt", kinds.BACKUP_EXEMPTION_IGNORED)
 
 
-def _now(facts: ClusterFacts) -> float:
+def _now(facts: Cluster) -> float:
     return datetime.fromisoformat(facts.taken_at).timestamp()
 
 
@@ -192,9 +190,7 @@ def _why_inactive(job: BackupJob) -> str:
     return f"job {job.id} runs only on {job.node}" if job.enabled else f"job {job.id} is disabled"
 
 
-def _lasting_failure(
-    facts: ClusterFacts, guest: Guest, cause: Obstacle, error: str, arguments: Sequence[str]
-) -> Finding:
+def _lasting_failure(facts: Cluster, guest: Guest, cause: Obstacle, error: str, arguments: Sequence[str]) -> Finding:
     repeat = native_step("Then repeat the backup on {node}", "vzdump {arguments}", node="{node}")
     return kinds.REQUIRED_BACKUP_FAILED.finding(
         cluster_name(facts) or "cluster",
@@ -212,7 +208,7 @@ def _vzdump(guest: Guest, storage: str) -> tuple[str, ...]:
     return (str(guest.vmid), *(("--storage", storage) if storage else ()), "--remove", "0")
 
 
-def unexported_key_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def unexported_key_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each storage whose current key no node has recorded as downloaded."""
     readings = {node.name: keys for node in facts.responding_nodes if (keys := node[BACKUP_KEYS].or_none) is not None}
     exported = {digest: storage for keys in readings.values() for digest, storage in keys.exported.items()}

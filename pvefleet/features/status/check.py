@@ -18,7 +18,6 @@ from pvefleet.core.subject import normalize_subject
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.backup.node_restore import REBUILD
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
@@ -58,9 +57,7 @@ from pvefleet.features.status.sections import STATUS_SECTIONS
 from pvefleet.features.status.stale_locks import stale_lock_findings
 from pvefleet.model.ceph import faults as ceph_faults
 from pvefleet.model.ceph import health as ceph_health
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import membership
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.overload import adjust_for_overload
 from pvefleet.model.nodes.releases import release_findings
 from pvefleet.model.unread_sources import source_timeout_findings
@@ -78,12 +75,12 @@ def all_checks(
     guests = (GUESTS, GUEST_CONFIGS, HA, REPLICATION)
     return (
         HealthCheck(
-            lambda facts: status_findings(facts, membership(facts), rpo_seconds=rpo_seconds),
+            lambda facts: status_findings(facts, facts.membership, rpo_seconds=rpo_seconds),
             optional=(*STATUS_SECTIONS, GUEST_CONFIGS),
         ),
         HealthCheck(release_findings),
         HealthCheck(_guest_findings, optional=guests),
-        HealthCheck(lambda facts: best_practice_findings(facts, membership(facts)), optional=(*guests, ROOM)),
+        HealthCheck(lambda facts: best_practice_findings(facts, facts.membership), optional=(*guests, ROOM)),
         HealthCheck(ceph_health.noout_findings, optional=(CEPH,)),
         HealthCheck(ceph_faults.fault_findings, optional=(CEPH,)),
         *host_health_checks.NETWORK_CHECKS,
@@ -113,7 +110,7 @@ def checked_sections() -> frozenset[Section]:
 
 
 def check_report(
-    facts: ClusterFacts,
+    facts: Cluster,
     *,
     only: Sequence[str] = (),
     waivers: Sequence[Waiver] = (),
@@ -168,29 +165,29 @@ def check_report(
     )
 
 
-def _transfer_network_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _transfer_network_findings(facts: Cluster) -> Iterator[Finding]:
     for node in facts.responding_nodes:
-        if node.name not in hosts_outside_cluster(facts):
+        if node.name not in facts.outside_hosts:
             yield from transfer_network_findings(facts, node.name, node.name)
 
 
-def _topology_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    members = membership(facts)
+def _topology_findings(facts: Cluster) -> Iterator[Finding]:
+    members = facts.membership
     yield from with_link_interfaces(facts, members, tuple(architecture_findings(facts, members)))
     yield from shared_bridge_findings(facts, members)
 
 
-def _host_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    yield from health_findings(facts, membership(facts))
+def _host_findings(facts: Cluster) -> Iterator[Finding]:
+    yield from health_findings(facts, facts.membership)
     for node in facts.responding_nodes:
         yield from unread_health_findings(node)
 
 
-def _guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    if any(node.has(GUEST_CONFIGS) for node in facts.responding_nodes):
-        inventory = guest_inventory(facts)
+def _guest_findings(facts: Cluster) -> Iterator[Finding]:
+    if facts.has(GUEST_CONFIGS):
+        inventory = facts.guest_inventory
         in_status = {(finding.code, finding.subject) for finding in stale_lock_findings(facts)}
-        found = guest_findings(facts, membership(facts), inventory, inventory.guests)
+        found = guest_findings(facts, facts.membership, inventory, inventory.guests)
         yield from (finding for finding in found if (finding.code, finding.subject) not in in_status)
 
 

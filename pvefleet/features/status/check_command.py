@@ -8,7 +8,6 @@ from pvefleet.cli import other_clusters
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import ExitCode, InventoryError, PvefleetError, UsageError
 from pvefleet.facts.agent.alerts import WAIVERS_FILE
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.features.status.check import check_report, checked_sections
 from pvefleet.features.status.check_report import CheckReport, TextReport
@@ -17,6 +16,7 @@ from pvefleet.features.status.metrics_command import write_metrics
 from pvefleet.features.status.nagios import NagiosReport, nagios_report, nagios_unknown
 from pvefleet.features.status.suspects_command import with_suspects
 from pvefleet.features.status.waivers_command import load_waivers
+from pvefleet.model.cluster import Cluster
 from pvefleet.transport.environment import expand_path
 from pvefleet.transport.paths import project_root, require_hosts_toml
 
@@ -74,7 +74,7 @@ def _validate_output_options(*, nagios: bool, prometheus: str | None, quiet: boo
 
 def run_checks(
     fleet: Fleet, *extra_sections: Section, only: str = "", waivers: str = ""
-) -> tuple[ClusterFacts, CheckReport]:
+) -> tuple[Cluster, CheckReport]:
     """Return the facts and the report.
 
     The facts include the sections in *extra_sections* as well as those of the checks.

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.pmxcfs import PMXCFS_HANGS, PMXCFS_NOT_RUNNING
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_at, observations_in
 from pvefleet.features.status.health_check import HealthCheck
 from pvefleet.model.ceph import faults as ceph_faults
-from pvefleet.model.membership import in_no_cluster, membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.membership import in_no_cluster
 from pvefleet.model.network.isolation import isolation_findings
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.overload import FROM_COROSYNC
@@ -50,13 +50,13 @@ AREAS: Mapping[str, tuple[str, ...]] = {
     "VER": ("version", "health.corosync_version"),
     "OUT": ("",),
 }
-"""For each area, the attributes of :class:`NodeFacts` that its checks read. The empty path stands for all of them.
+"""For each area, the attributes of :class:`ClusterNode` that its checks read. The empty path stands for all of them.
 
 A check that sets :attr:`HealthCheck.area` needs no entry here.
 """
 
 
-def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def source_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the failures of the sources that no other check reports."""
     for node in facts.responding_nodes:
         yield from unread_source_findings(
@@ -70,13 +70,13 @@ def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def select_findings(
-    facts: ClusterFacts, checks: Sequence[HealthCheck], findings: Sequence[Finding], only: Sequence[str]
+    facts: Cluster, checks: Sequence[HealthCheck], findings: Sequence[Finding], only: Sequence[str]
 ) -> list[Finding]:
     """Return the *findings* whose codes begin with one of *only*, and those that explain their unread sources."""
     paths = [path for area, read in AREAS.items() if any(area.startswith(code[:3]) for code in only) for path in read]
     areas = tuple(code[:3] for code in only)
     sections = [section for check in checks if check.area.startswith(areas) for section in check.reads]
-    unread = (*unreachable_node_findings(facts, membership(facts)), *isolation_findings(facts))
+    unread = (*unreachable_node_findings(facts, facts.membership), *isolation_findings(facts))
     causes = {(finding.code, finding.subject) for finding in unread if paths or sections}
     failures: set[Finding] = set()
     for node in facts.responding_nodes:

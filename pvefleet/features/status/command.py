@@ -12,9 +12,9 @@ from pvefleet.features.status.sections import STATUS_SECTIONS
 from pvefleet.transport.fanout import start_in_background
 
 if TYPE_CHECKING:
-    from pvefleet.facts.cluster_facts import ClusterFacts
     from pvefleet.features.status.clusters_report import ClustersReport
     from pvefleet.features.status.report import StatusReport
+    from pvefleet.model.cluster import Cluster
 
 
 def cluster_status(fleet: Fleet) -> StatusReport:
@@ -24,7 +24,7 @@ def cluster_status(fleet: Fleet) -> StatusReport:
     # Imported here, so that the import overlaps with the poll.
     from pvefleet.features.status.follow_up_command import complete_status
 
-    standbys: tuple[ClusterFacts, ...] = ()
+    standbys: tuple[Cluster, ...] = ()
     if fleet.standby_names:
         from pvefleet.cli.other_clusters import read_standbys
 

@@ -14,17 +14,17 @@ from pvefleet.core.findings.architecture import (
     UNUSUALLY_MANY_NODES,
 )
 from pvefleet.core.formatting import count
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.model.membership import Membership, newest_corosync_conf
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.membership import Membership
 
 _MANY_NODES = 32
 _RECOVERY_LIMIT_MS = 30_000
 """The limit for token plus consensus. An armed node resets 60 s after losing quorum, and HA needs time as well."""
 
 
-def architecture_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+def architecture_findings(facts: Cluster, membership: Membership) -> Iterator[Finding]:
     """Yield the weaknesses in the cluster's design that leave too little margin for the next fault."""
-    record = newest_corosync_conf(facts)
+    record = facts.corosync_conf
     if record is None or not membership.peers:
         return
     subject = facts.cluster or record.conf.cluster_name or "cluster"
@@ -62,7 +62,7 @@ def single_link_findings(subject: str, addresses: Mapping[str, int], *, free: in
         yield SINGLE_LINK.finding(subject, "corosync has only one link", evidence, link=free)
 
 
-def _timers(facts: ClusterFacts, subject: str) -> Iterator[Finding]:
+def _timers(facts: Cluster, subject: str) -> Iterator[Finding]:
     for node in facts.responding_nodes:
         if not node.cmap.is_read:
             continue

@@ -10,36 +10,32 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.inventory import RunningTasks, running_tasks
-from pvefleet.model.guests.ownership import reported_owner
-from pvefleet.model.membership import membership
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 
 Duplicate = tuple[int, tuple[str, ...]]
 """A VMID, and the nodes on which that guest runs."""
 
 
-def suspected_duplicates(facts: ClusterFacts) -> frozenset[Duplicate]:
+def suspected_duplicates(facts: Cluster) -> frozenset[Duplicate]:
     """Return the guests that run on several nodes of the cluster, although none of those nodes has a task for them."""
     running = defaultdict(list)
     for node in facts.responding_nodes:
-        if processes := node[GUESTS].processes.or_none:
+        if processes := node.guest_processes.or_none:
             for vmid in processes.with_process:
                 running[vmid].append(node.name)
     several = {vmid: names for vmid, names in running.items() if len(names) > 1}
-    if not several or not membership(facts).peers:
+    if not several or not facts.membership.peers:
         return frozenset()
     tasks = RunningTasks({node.name: running_tasks(node) for node in facts.responding_nodes})
-    members = tasks.read_nodes.difference(hosts_outside_cluster(facts))
+    members = tasks.read_nodes.difference(facts.outside_hosts)
     instances = ((vmid, tuple(name for name in names if name in members)) for vmid, names in several.items())
     return frozenset((vmid, names) for vmid, names in instances if len(names) > 1 and vmid not in tasks.vmids)
 
 
-def duplicate_findings(facts: ClusterFacts, duplicates: Iterable[Duplicate]) -> Iterator[Finding]:
+def duplicate_findings(facts: Cluster, duplicates: Iterable[Duplicate]) -> Iterator[Finding]:
     """Yield a finding for each of the *duplicates*. The main partition's guest list names the owner."""
     from pvefleet.features.guests.findings import running_twice_finding
 
     for vmid, nodes in sorted(duplicates):
-        yield running_twice_finding(facts, vmid, nodes, reported_owner(facts, vmid))
+        yield running_twice_finding(facts, vmid, nodes, facts.reported_owner(vmid))

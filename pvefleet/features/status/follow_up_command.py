@@ -8,7 +8,6 @@ from dataclasses import replace
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.guests import IMPORT_PENDING
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.room import STORAGE_STATES
 from pvefleet.facts.section import Section
@@ -26,14 +25,14 @@ from pvefleet.features.status.sections import STATUS_SECTIONS
 from pvefleet.features.status.stale_locks import suspected_locks, without_new_locks
 from pvefleet.features.status.suspects_command import with_suspects
 from pvefleet.model.advice.advice_facts import only_for_advice
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.cluster import Cluster
 
 
-def complete_status(fleet: Fleet, facts: ClusterFacts, standbys: tuple[ClusterFacts, ...] = ()) -> StatusReport:
+def complete_status(fleet: Fleet, facts: Cluster, standbys: tuple[Cluster, ...] = ()) -> StatusReport:
     """Return the report for the *facts* of the first poll. Poll again if a suspected fault must be confirmed."""
     for_storage = _storage_sections(facts)
     # There may be thousands of configurations, so they are read only if a finding depends on them.
-    configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(replication_view(facts)) else []
+    configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(facts.replication) else []
     # A poll is not atomic: it can see a migration's last import together with the guest's arrival.
     confirm_import = any(finding.code == IMPORT_PENDING for finding in endangered_guest_findings(facts))
     locks, duplicates = suspected_locks(facts), suspected_duplicates(facts)
@@ -52,13 +51,13 @@ def complete_status(fleet: Fleet, facts: ClusterFacts, standbys: tuple[ClusterFa
         return with_suspects(fleet, facts, report)
     # The configurations only name the guests at risk. Advice about replication would distract from the fault.
     usual = only_for_advice(facts, *for_storage)
-    if may_have_lost_disks(replication_view(usual)):
+    if may_have_lost_disks(usual.replication):
         usual = only_for_advice(facts, STORAGE_STATES, SILENT_TASKS)
     report = status_report(usual, rpo_seconds=fleet.policy.rpo_seconds, storage_facts=facts, confirmed=confirmed)
     return with_suspects(fleet, facts, report)
 
 
-def _other_site_findings(fleet: Fleet, facts: ClusterFacts, standbys: tuple[ClusterFacts, ...]) -> Iterator[Finding]:
+def _other_site_findings(fleet: Fleet, facts: Cluster, standbys: tuple[Cluster, ...]) -> Iterator[Finding]:
     """Yield the findings about other sites. The configurations are read only if a guest may exist at two sites."""
     yield from standby_findings(facts, fleet.standby_names, standbys)
     sites = linked_sites(facts)
@@ -76,7 +75,7 @@ def _other_site_findings(fleet: Fleet, facts: ClusterFacts, standbys: tuple[Clus
     yield from other_site_findings(other_clusters.with_standbys(fleet, own, standbys))
 
 
-def _storage_sections(facts: ClusterFacts) -> list[Section]:
+def _storage_sections(facts: Cluster) -> list[Section]:
     """Return the sections that confirm a storage fault or show its effects; none for a healthy cluster."""
     nodes = facts.responding_nodes
     is_suspected = any(is_status_daemon_running(node) and needs_storage_query(facts, node) for node in nodes)

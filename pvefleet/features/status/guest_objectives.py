@@ -8,13 +8,12 @@ from dataclasses import dataclass, field
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import count, listed
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.selector import Lookup, SelectorError, TermKind, parse
 from pvefleet.features.reporting.fields import cluster_name
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
 
 IsWaived = Callable[[str, int], bool]
 """Checks whether a finding code is waived for a VMID."""
@@ -31,7 +30,7 @@ class Violation:
     fix: dict[str, PlaceholderValue] = field(default_factory=dict)
 
 
-def checked_guests(facts: ClusterFacts, exempt: str, key: str, invalid: Kind) -> tuple[list[Guest], list[Finding]]:
+def checked_guests(facts: Cluster, exempt: str, key: str, invalid: Kind) -> tuple[list[Guest], list[Finding]]:
     """Return the guests that the selector *exempt* certainly does not match, and the findings about that selector.
 
     Unlike on the command line, a bad selector is not an error: deleting an exempt guest must not stop all checks.
@@ -40,7 +39,7 @@ def checked_guests(facts: ClusterFacts, exempt: str, key: str, invalid: Kind) ->
         key: the name of the selector in hosts.toml.
         invalid: the kind of finding for a bad selector.
     """
-    inventory = guest_inventory(facts)
+    inventory = facts.guest_inventory
     # Without its configuration, a guest may be a template or have an exempting tag.
     guests = [guest for guest in inventory.guests if (guest.conf or guest.problem) and not is_test_guest(guest)]
     if not exempt.strip() or not guests:
@@ -76,7 +75,7 @@ def checked_guests(facts: ClusterFacts, exempt: str, key: str, invalid: Kind) ->
 
 
 def grouped_findings(
-    facts: ClusterFacts, kind: Kind, message: str, violations: Sequence[Violation], is_waived: IsWaived
+    facts: Cluster, kind: Kind, message: str, violations: Sequence[Violation], is_waived: IsWaived
 ) -> Iterator[Finding]:
     """Yield one finding for the guests without a waiver and one for the others. *message* contains ``{guests}``."""
     for waived in (False, True):

@@ -5,25 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.listing import GUESTS, LocalGuests
+from pvefleet.facts.guests.listing import LocalGuests
 from pvefleet.features.guests.real_state import displayed_state
 from pvefleet.features.status.report import GuestRow
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.ownership import reported_guests
-from pvefleet.model.guests.running import guest_processes
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 
 _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
 
 
-def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
+def guest_rows(facts: Cluster) -> tuple[GuestRow, ...]:
     """Return the guests sorted by VMID, from each node's own list or else from the cluster's guest list."""
-    strangers = hosts_outside_cluster(facts)
+    strangers = facts.outside_hosts
     rows: dict[tuple[int, str], GuestRow] = {}
     answered = set()
     for node in facts.responding_nodes:
-        here = node[GUESTS].listed.or_none
+        here = node.local_guests.or_none
         if here is not None:
             # A node outside the cluster does not report the guests that the cluster still assigns to it.
             if node.name not in strangers:
@@ -42,9 +40,9 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
     )
 
 
-def _state_from_processes(facts: ClusterFacts, owner: str, vmid: int, kind: str) -> tuple[GuestState, str]:
+def _state_from_processes(facts: Cluster, owner: str, vmid: int, kind: str) -> tuple[GuestState, str]:
     """Return a guest's state from its node's processes, for a node whose /etc/pve does not respond."""
-    processes = guest_processes(facts, owner)
+    processes = facts.node(owner).guest_processes.or_none
     if processes is None:
         return GuestState.UNKNOWN, ""
     status = processes.status(vmid, kind)

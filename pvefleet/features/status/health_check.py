@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import ParsedSection, Section
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.unread_sources import findings_until_unread
 
 
@@ -25,12 +25,12 @@ class HealthCheck:
             *reads*, so that the area is not reported as OK without them.
     """
 
-    find: Callable[[ClusterFacts], Iterable[Finding]]
+    find: Callable[[Cluster], Iterable[Finding]]
     reads: tuple[ParsedSection[Any], ...] = ()
     optional: tuple[Section, ...] = ()
     area: str = ""
 
-    def run(self, facts: ClusterFacts) -> Iterable[Finding]:
+    def run(self, facts: Cluster) -> Iterable[Finding]:
         """Return the findings; none if the caller chose to collect *facts* without a section in *reads*."""
         if not all(node.sections.issuperset(self.reads) for node in facts.nodes):
             return ()

@@ -19,17 +19,18 @@ from pvefleet.core.findings.health import (
 from pvefleet.core.findings.links import LINK_FLAPPED, LINK_HIGH_LATENCY, LINK_LOW_MTU, RETRANSMITS
 from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.health import HEALTH, HealthFacts
 from pvefleet.features.corosync.change_checks import corosync_versions
 from pvefleet.features.diagnosis.host_health.services import OPTIONAL_WITHOUT_HA, is_ha_unused
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import Membership, in_no_cluster
 from pvefleet.model.network.links import count_link_flaps
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes import health as node_health
 from pvefleet.model.nodes.health import invalid_conf_files
 from pvefleet.model.nodes.ssh_trust import host_key_findings
 from pvefleet.model.quorum.authkeys import authkey_findings
-from pvefleet.model.services import ServiceState, service_state
+from pvefleet.model.services import ServiceState
 
 _SLOW_US = 5000
 _SMALL_MTU = 469
@@ -37,7 +38,7 @@ _SMALL_MTU = 469
 _INSIDE_PVE = (".ssh/", "/root/.ssh/", "%h/.ssh/")
 
 
-def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+def health_findings(facts: Cluster, membership: Membership) -> Iterator[Finding]:
     """Yield the health problems of each node, and the differences between the nodes."""
     yield from _differences(facts, membership)
     off = _stopped_ha_units(facts)
@@ -59,7 +60,7 @@ def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
             yield NTP_NOT_SYNCHRONIZED.finding(node.name, f"the clock on {node.name} is not synchronized by NTP")
 
 
-def _differences(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+def _differences(facts: Cluster, membership: Membership) -> Iterator[Finding]:
     subject = facts.cluster or facts.here or "cluster"
     by_node = corosync_versions(facts)
     if len(set(by_node.values())) > 1:
@@ -71,7 +72,7 @@ def _differences(facts: ClusterFacts, membership: Membership) -> Iterator[Findin
     yield from _name_resolution_findings(facts, membership)
 
 
-def _name_resolution_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+def _name_resolution_findings(facts: Cluster, membership: Membership) -> Iterator[Finding]:
     """Yield a finding for each node name that resolves to different addresses.
 
     The installer puts only the node's own name into /etc/hosts, and nodes connect to each other by address. Another
@@ -98,7 +99,7 @@ def _name_resolution_findings(facts: ClusterFacts, membership: Membership) -> It
             yield NAME_RESOLVES_DIFFERENTLY.finding(name, message, evidence, nodes=asked)
 
 
-def _own_name(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
+def _own_name(node: ClusterNode, health: HealthFacts) -> Iterator[Finding]:
     names = health.names.or_none
     if not names:
         return
@@ -117,7 +118,7 @@ def _loopback(address: str) -> bool:
         return False
 
 
-def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
+def _configuration(node: ClusterNode, health: HealthFacts) -> Iterator[Finding]:
     verdict = health.conf_test.or_none
     # A file that cannot be parsed has the same finding, with the line.
     if (
@@ -130,17 +131,17 @@ def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
         yield CONF_FAILS_RESTART.finding(node.name, message, [verdict.error])
 
 
-def _stopped_ha_units(facts: ClusterFacts) -> Mapping[str, Collection[str]]:
+def _stopped_ha_units(facts: Cluster) -> Mapping[str, Collection[str]]:
     """Return the cleanly stopped HA units of each node, but only if it is known that there are no HA resources."""
     stopped = {
-        node.name: [unit for unit in OPTIONAL_WITHOUT_HA if service_state(node, unit).or_none is ServiceState.STOPPED]
+        node.name: [unit for unit in OPTIONAL_WITHOUT_HA if node.service(unit).or_none is ServiceState.STOPPED]
         for node in facts.responding_nodes
         if node.has(HEALTH) and is_ha_unused(facts)
     }
     return {name: units for name, units in stopped.items() if units}
 
 
-def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership: Membership) -> Iterator[Finding]:
+def _links(facts: Cluster, node: ClusterNode, health: HealthFacts, membership: Membership) -> Iterator[Finding]:
     trouble = health.trouble.or_none
     if trouble is not None:
         for (peer, link), times in sorted(count_link_flaps(facts, node, trouble, membership).items()):
@@ -164,14 +165,14 @@ def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership
             yield LINK_LOW_MTU.finding(subject, f"{path} has an MTU of only {stats.mtu} bytes")
 
 
-def _logins(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
+def _logins(node: ClusterNode, health: HealthFacts) -> Iterator[Finding]:
     files = health.key_files.or_none
     if files is not None and (not files or files[0].startswith(_INSIDE_PVE)):
         evidence = [f"sshd AuthorizedKeysFile: {', '.join(files) or 'none'}"]
         yield LOGINS_DEPEND_ON_PMXCFS.finding(node.name, f"SSH key login to {node.name} depends on pmxcfs", evidence)
 
 
-def unread_health_findings(node: NodeFacts) -> Iterator[Finding]:
+def unread_health_findings(node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding for each health source that could not be read, unless a finding about its daemon covers it."""
     health = node.get(HEALTH)
     if health is None:

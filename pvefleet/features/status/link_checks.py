@@ -13,15 +13,15 @@ from dataclasses import replace
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.architecture import NO_DEDICATED_COROSYNC_NETWORK, SINGLE_LINK
 from pvefleet.core.formatting import count
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.preflight import PREFLIGHT
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import Membership
 from pvefleet.model.network.addresses import find_own_address, parse_address
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.volumes import split_properties
 
 
-def with_link_interfaces(facts: ClusterFacts, members: Membership, findings: Sequence[Finding]) -> Iterator[Finding]:
+def with_link_interfaces(facts: Cluster, members: Membership, findings: Sequence[Finding]) -> Iterator[Finding]:
     """Yield *findings*, adding the interfaces to SINGLE_LINK. Also report SINGLE_LINK if all links share an interface.
 
     If *facts* lacks PREFLIGHT, the findings are unchanged.
@@ -46,7 +46,7 @@ def with_link_interfaces(facts: ClusterFacts, members: Membership, findings: Seq
         )
 
 
-def shared_bridge_findings(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
+def shared_bridge_findings(facts: Cluster, members: Membership) -> Iterator[Finding]:
     """Yield a finding if corosync has several links and shares each of them with guests."""
     interfaces = {node.name: _link_interfaces(node, members) for node in facts.responding_nodes}
     used = _guests_per_bridge(facts)
@@ -72,7 +72,7 @@ def _next_link_number(members: Membership) -> int:
     return next(link for link in range(len(links) + 1) if link not in links)
 
 
-def _link_interfaces(node: NodeFacts, members: Membership) -> list[str]:
+def _link_interfaces(node: ClusterNode, members: Membership) -> list[str]:
     """Return the interface of each of the node's links; empty for a link whose interface is unknown."""
     interfaces = node[PREFLIGHT].interfaces.or_else(())
     by_address = {
@@ -82,10 +82,10 @@ def _link_interfaces(node: NodeFacts, members: Membership) -> list[str]:
     return [by_address.get(find_own_address(node, address), "") for _, address in peer.addresses] if peer else []
 
 
-def _guests_per_bridge(facts: ClusterFacts) -> Counter[tuple[str, str]]:
+def _guests_per_bridge(facts: Cluster) -> Counter[tuple[str, str]]:
     """Return the number of guests that are attached to each bridge of each node."""
     found: Counter[tuple[str, str]] = Counter()
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         cards = (value for key, value in guest.conf.options if key.startswith("net")) if guest.conf else ()
         found.update({(guest.node, split_properties(f",{value}")[1].get("bridge", "")) for value in cards})
     return found

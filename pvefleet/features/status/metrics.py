@@ -14,7 +14,6 @@ from datetime import datetime
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.report import LinkState
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
@@ -23,11 +22,10 @@ from pvefleet.features.ha.report_rows import service_rows, summarize_ha
 from pvefleet.features.replication.rows import job_rows
 from pvefleet.features.status.check_report import CheckReport
 from pvefleet.features.status.reports import node_rows
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import Membership, membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.membership import Membership
 from pvefleet.model.network.links import link_rows
 from pvefleet.model.quorum.state import quorum_row
-from pvefleet.model.replicas.jobs import replication_view
 
 _LAST_SUCCESS = "check_last_success_timestamp_seconds"
 
@@ -72,14 +70,14 @@ def _sample(metric: str, value: float | None, **labels: object) -> _Sample:
     return _Sample(metric, value, tuple((name, str(label)) for name, label in labels.items()))
 
 
-def metrics_text(facts: ClusterFacts, report: CheckReport, *, previous: str = "") -> str:
+def metrics_text(facts: Cluster, report: CheckReport, *, previous: str = "") -> str:
     """Return the metrics of *facts* and of the *report* that was built from them.
 
     *previous* is an earlier result. If no node could be read, the time of the last successful read is taken from it.
     """
     cluster = _label("cluster", report.cluster or report.here or "unknown")
     taken_at = _timestamp(report.taken_at)
-    members = membership(facts)
+    members = facts.membership
     samples = [
         _sample("check_timestamp_seconds", taken_at),
         _sample("check_success", report.nodes_read > 0),
@@ -108,7 +106,7 @@ def _finding_samples(metric: str, findings: Iterable[Finding]) -> Iterator[_Samp
         yield _sample(metric, number, code=code, severity=severity)
 
 
-def _quorum_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sample]:
+def _quorum_samples(facts: Cluster, members: Membership) -> Iterator[_Sample]:
     quorum = quorum_row(facts, members)
     yield _sample("quorate", quorum.quorate)
     yield _sample("votes", quorum.total)
@@ -117,7 +115,7 @@ def _quorum_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sampl
     yield _sample("qdevice_votes", quorum.qdevice_votes)
 
 
-def _node_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sample]:
+def _node_samples(facts: Cluster, members: Membership) -> Iterator[_Sample]:
     responded = {node.name: node.responded for node in facts.nodes}
     for row in node_rows(facts, members):
         is_member = row.nodeid in members.main.members if members.main and row.nodeid is not None else None
@@ -127,16 +125,16 @@ def _node_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sample]
         yield _sample("node_state", 1, node=row.name, state=row.state)
 
 
-def _link_samples(facts: ClusterFacts, members: Membership) -> Iterator[_Sample]:
+def _link_samples(facts: Cluster, members: Membership) -> Iterator[_Sample]:
     for row in link_rows(facts, members):
         is_up = None if row.state is LinkState.UNKNOWN else row.state is LinkState.CONNECTED
         yield _sample("link_up", is_up, link=row.link, source=row.source, target=row.target)
 
 
-def _ha_samples(facts: ClusterFacts) -> Iterator[_Sample]:
-    if not any(node.has(HA) for node in facts.responding_nodes):
+def _ha_samples(facts: Cluster) -> Iterator[_Sample]:
+    if not facts.has(HA):
         return
-    model = build_ha_model(facts)
+    model = facts.ha
     resources = service_rows(facts, model, ())
     summary = summarize_ha(model, resources)
     yield _sample("ha_state", 1, state=summary.state)
@@ -147,18 +145,18 @@ def _ha_samples(facts: ClusterFacts) -> Iterator[_Sample]:
         yield _sample("ha_resource_state", 1, resource=row.sid, state=row.state if summary.states else "unknown")
 
 
-def _replication_samples(facts: ClusterFacts) -> Iterator[_Sample]:
-    if not any(node.has(REPLICATION) for node in facts.responding_nodes):
+def _replication_samples(facts: Cluster) -> Iterator[_Sample]:
+    if not facts.has(REPLICATION):
         return
     # Without replication.cfg, a guest's former node may report the same job with an older time. The newest row wins.
-    rows = sorted(job_rows(replication_view(facts)), key=lambda row: _timestamp(row.last_sync) or 0)
+    rows = sorted(job_rows(facts.replication), key=lambda row: _timestamp(row.last_sync) or 0)
     for (vmid, target), row in sorted({(row.guest, row.target): row for row in rows}.items()):
         yield _sample("replication_state", 1, vmid=vmid, target=target, state=row.state)
         yield _sample("replica_timestamp_seconds", _timestamp(row.last_sync), vmid=vmid, target=target)
 
 
-def _backup_samples(facts: ClusterFacts) -> Iterator[_Sample]:
-    if not any(node.has(GUEST_CONFIGS) for node in facts.responding_nodes):
+def _backup_samples(facts: Cluster) -> Iterator[_Sample]:
+    if not facts.has(GUEST_CONFIGS):
         return
     for vmid, backup in sorted(backup_times(facts).items()):
         yield _sample("backup_state", 1, vmid=vmid, state=backup.state)

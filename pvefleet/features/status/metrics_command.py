@@ -10,15 +10,15 @@ from pathlib import Path
 
 from pvefleet.core.errors import ExitCode, Undelivered
 from pvefleet.core.node_runtime.durable_files import replace_file
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.status.check_report import CheckReport, TextReport
 from pvefleet.features.status.metrics import metrics_text
+from pvefleet.model.cluster import Cluster
 
 _PMXCFS = Path("/etc/pve")
 _HINT = "choose a file in node exporter's textfile directory that this user may write"
 
 
-def write_metrics(path: Path, facts: ClusterFacts, report: CheckReport) -> None:
+def write_metrics(path: Path, facts: Cluster, report: CheckReport) -> None:
     """Replace *path* atomically with the metrics of *facts* and *report*, readable by every user.
 
     Raises:

@@ -17,13 +17,12 @@ from pvefleet.core.findings.standby import (
 )
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup import other_site, standby
 from pvefleet.features.guests.backup.other_site import SiteGuest, SiteGuests, SiteLink
 from pvefleet.features.guests.backup.standby import InstancePair
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.steps.gates import format_vmids
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import reported_guests
 from pvefleet.model.nodes.unreachable import has_answered_login, is_unpinned
 from pvefleet.model.runs.last_shutdown import is_start_pending
@@ -41,7 +40,7 @@ _AFTER_TAKEOVER = (
 )
 
 
-def linked_sites(facts: ClusterFacts) -> tuple[str, ...]:
+def linked_sites(facts: Cluster) -> tuple[str, ...]:
     """Return the clusters that existing guests are held for, or may have been taken over from."""
     existing = reported_guests(facts).or_else({})
     sources = {vmid: record.source for vmid, record in other_site.takeover_records(facts).or_else({}).items()}
@@ -49,13 +48,13 @@ def linked_sites(facts: ClusterFacts) -> tuple[str, ...]:
     return tuple(sorted({site for vmid, site in (*sources.items(), *holds.items()) if vmid in existing}))
 
 
-def is_silent(facts: ClusterFacts) -> bool:
+def is_silent(facts: Cluster) -> bool:
     """Check that no node of the cluster has answered a login."""
     return not any(map(has_answered_login, facts.nodes))
 
 
 def standby_findings(
-    facts: ClusterFacts, standbys: Iterable[str], standby_facts: Iterable[ClusterFacts] = ()
+    facts: Cluster, standbys: Iterable[str], standby_facts: Iterable[Cluster] = ()
 ) -> Iterator[Finding]:
     """Yield a finding for each of a silent cluster's *standbys*. After a takeover, only for those that took over."""
     if not is_silent(facts):
@@ -71,7 +70,7 @@ def standby_findings(
             yield STANDBY_CAN_TAKE_OVER.finding(facts.cluster, message, standby=name)
 
 
-def taken_over_guests(site: ClusterFacts, source: str) -> list[int]:
+def taken_over_guests(site: Cluster, source: str) -> list[int]:
     """Return the guests that *site* has restored from *source*, without those that are stopped and held for it.
 
     A held guest was restored in advance or has been returned, so its data may be older than the newest backup.
@@ -81,11 +80,11 @@ def taken_over_guests(site: ClusterFacts, source: str) -> list[int]:
     return sorted(guest.vmid for guest in restored if guest.running_on or not guest.held_for)
 
 
-def other_site_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def other_site_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the state of the guests that exist at two sites. *facts* must hold their configurations and those sites."""
     own = SiteGuests(facts).by_vmid
     by_site: dict[str, dict[SiteGuest, SiteLink]] = {}
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         if guest.vmid in own and (link := other_site.link_of(facts, guest)):
             by_site.setdefault(link.site, {})[own[guest.vmid]] = link
     unlinked = [
@@ -99,7 +98,7 @@ def other_site_findings(facts: ClusterFacts) -> Iterator[Finding]:
     yield from (finding for finding in standby.unread_findings(facts, as_note=True) if finding.subject not in by_site)
 
 
-def _unlinked_findings(facts: ClusterFacts, pairs: Sequence[InstancePair]) -> Iterator[Finding]:
+def _unlinked_findings(facts: Cluster, pairs: Sequence[InstancePair]) -> Iterator[Finding]:
     """Yield the findings about originals that nothing in this cluster keeps from starting."""
     twice, newer = [], []
     for pair in pairs:
@@ -112,7 +111,7 @@ def _unlinked_findings(facts: ClusterFacts, pairs: Sequence[InstancePair]) -> It
     yield from standby.newer_copy_findings(newer)
 
 
-def _site_findings(facts: ClusterFacts, site: str, links: dict[SiteGuest, SiteLink]) -> Iterator[Finding]:
+def _site_findings(facts: Cluster, site: str, links: dict[SiteGuest, SiteLink]) -> Iterator[Finding]:
     active = {
         guest: [other for other in other_site.counterparts(facts, link) if other.is_active]
         for guest, link in links.items()
@@ -143,7 +142,7 @@ def _kind(guest: SiteGuest, *, is_active_there: bool) -> Kind:
     return GUESTS_RUN_AT_NO_SITE if guest.should_run else HELD_FOR_OTHER_SITE
 
 
-def _site_state(facts: ClusterFacts, site: str) -> tuple[str, str]:
+def _site_state(facts: Cluster, site: str) -> tuple[str, str]:
     """Return a line about the other cluster, and why its guests are unknown although it is not silent."""
     other = other_site.site_facts(facts, site)
     if other is None:

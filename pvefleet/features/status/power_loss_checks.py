@@ -8,14 +8,15 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node import RESTARTED_WITHOUT_SHUTDOWN
 from pvefleet.core.formatting import listed, span
 from pvefleet.facts.agent.boot_records import TASKS_AFTER_RECENT_BOOT
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.status.health_check import HealthCheck
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 _SAME_OUTAGE_SECONDS = 3600
 """Nodes that have booted within this time of each other are taken to have failed together."""
 
 
-def power_loss_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def power_loss_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding if all responding nodes have crashed recently. One node of several proves no power loss."""
     nodes = facts.responding_nodes
     uptimes = {node.name: node.machine.value.uptime for node in nodes if node.machine.or_none and _has_crashed(node)}
@@ -26,7 +27,7 @@ def power_loss_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield RESTARTED_WITHOUT_SHUTDOWN.finding(facts.cluster or facts.here or "cluster", message, node=min(uptimes))
 
 
-def _has_crashed(node: NodeFacts) -> bool:
+def _has_crashed(node: ClusterNode) -> bool:
     """Check that the previous boot ran tasks, but did not end with the ``stopall`` task that every shutdown runs."""
     machine, history = node.machine.or_none, node[TASKS_AFTER_RECENT_BOOT].or_none
     if machine is None or history is None:

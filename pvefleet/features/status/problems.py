@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.diagnosis.host_health.hung_mounts import needs_storage_query
 from pvefleet.features.diagnosis.host_health.services import is_status_daemon_running
 from pvefleet.features.status.reports import status_findings
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 
 
-def status_problems(facts: ClusterFacts, *, rpo_seconds: float | None = None) -> list[Finding]:
+def status_problems(facts: Cluster, *, rpo_seconds: float | None = None) -> list[Finding]:
     """Return the warnings and critical findings of ``cluster.status`` for a poll of its sections.
 
     Findings about pvefleet's own agent are left out, because they say nothing about the cluster.
     """
-    findings = status_findings(facts, membership(facts), rpo_seconds=rpo_seconds)
+    findings = status_findings(facts, facts.membership, rpo_seconds=rpo_seconds)
     return [finding for finding in findings if finding.severity is not Severity.INFO and finding.code[:3] != "AGT"]
 
 
-def is_healthy(facts: ClusterFacts, *, rpo_seconds: float | None = None) -> bool:
+def is_healthy(facts: Cluster, *, rpo_seconds: float | None = None) -> bool:
     """Check that the status has no problem, and no reason to query the storages."""
     if any(is_status_daemon_running(node) and needs_storage_query(facts, node) for node in facts.responding_nodes):
         return False

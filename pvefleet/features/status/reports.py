@@ -15,8 +15,6 @@ from pvefleet.core.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPO
 from pvefleet.core.findings.replication import JOB_DISABLED, ONLY_REPLICAS_REMAIN
 from pvefleet.core.findings.runs import RUN_UNFINISHED
 from pvefleet.core.report import LinkAddress
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import STORAGE_STATES
 from pvefleet.facts.host.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
@@ -63,12 +61,13 @@ from pvefleet.features.status.report import (
 from pvefleet.features.status.run_findings import run_findings, stopped_runs_by_guest
 from pvefleet.features.status.sections import USAGE_SECTIONS
 from pvefleet.features.status.stale_locks import stale_lock_findings
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.ownership import guest_list_of, guests_on, reported_guests
-from pvefleet.model.membership import Membership, Peer, in_no_cluster, membership
-from pvefleet.model.names import node_names
+from pvefleet.model.membership import Membership, Peer, in_no_cluster
 from pvefleet.model.network.isolation import isolated_observers
 from pvefleet.model.network.links import link_rows
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.black_box import agent_findings, last_seen_findings
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.next_boot import kernel_findings
@@ -101,13 +100,13 @@ def overrides(findings: Sequence[Finding]) -> tuple[Override, ...]:
     return tuple(found)
 
 
-def urgent_storage_findings(facts: ClusterFacts) -> list[Finding]:
+def urgent_storage_findings(facts: Cluster) -> list[Finding]:
     """Return the storage faults that are cheap to detect. They name the guests at risk if GUEST_CONFIGS was read."""
     pools = (*pool_state_findings(facts), *thin_pool_findings(facts))
     return [*pools, *hung_mount_findings(facts), *disk_space_findings(facts)]
 
 
-def _confirmed_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _confirmed_storage_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings from the sections that ``cluster.status`` reads only if a storage may hang."""
     yield from suspected_storage_findings(facts)
     yield from offline_storage_findings(facts)
@@ -120,11 +119,11 @@ def _confirmed_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def status_findings(
-    facts: ClusterFacts,
+    facts: Cluster,
     members: Membership,
     *,
     rpo_seconds: float | None = None,
-    storage_facts: ClusterFacts | None = None,
+    storage_facts: Cluster | None = None,
 ) -> list[Finding]:
     """Return the cluster's current problems, causes first. HA and replication are included if they were read.
 
@@ -133,7 +132,7 @@ def status_findings(
     """
     found: list[Finding] = []
 
-    def add(*finders: Callable[[ClusterFacts], Iterable[Finding]], source: ClusterFacts = facts) -> None:
+    def add(*finders: Callable[[Cluster], Iterable[Finding]], source: Cluster = facts) -> None:
         for find in finders:
             found.extend(findings_until_unread(find, source))
 
@@ -143,10 +142,10 @@ def status_findings(
         add(_confirmed_storage_findings, source=storage_facts)
     add(daemon_findings)
     add(stalled_daemon_findings, source=storage_facts or facts)
-    if any(node.has(HA) for node in facts.responding_nodes):
+    if facts.has(HA):
         add(lambda _: ha_findings(facts, members), stopped_ha_guest_findings)
     add(failback_findings)
-    if any(node.has(REPLICATION) for node in facts.responding_nodes):
+    if facts.has(REPLICATION):
         add(lambda _: replication_findings(facts, members, rpo_seconds=rpo_seconds))
     add(stale_lock_findings)
     add(lambda _: (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts)))
@@ -209,17 +208,17 @@ def _merge_into_failed_runs(findings: Sequence[Finding], runs: Mapping[str, str]
 
 
 def status_report(
-    facts: ClusterFacts,
+    facts: Cluster,
     *,
     rpo_seconds: float | None = None,
-    storage_facts: ClusterFacts | None = None,
+    storage_facts: Cluster | None = None,
     confirmed: Sequence[Finding] = (),
 ) -> StatusReport:
     """Return the report of ``cluster.status``. See :func:`status_findings` for the other options.
 
     *confirmed* are findings that needed two polls. They come first, because they cannot wait for another repair.
     """
-    members = membership(facts)
+    members = facts.membership
     findings = [*confirmed, *status_findings(facts, members, rpo_seconds=rpo_seconds, storage_facts=storage_facts)]
     return StatusReport(
         **common_fields(facts, findings),
@@ -230,22 +229,20 @@ def status_report(
         nodes=node_rows(facts, members),
         links=link_rows(facts, members),
         guests=guest_rows(facts),
-        ha=ha_summary(facts) if any(node.has(HA) for node in facts.responding_nodes) else None,
-        replication=replication_summary(facts)
-        if any(node.has(REPLICATION) for node in facts.responding_nodes)
-        else None,
+        ha=ha_summary(facts) if facts.has(HA) else None,
+        replication=replication_summary(facts) if facts.has(REPLICATION) else None,
         usage=usage_rows(facts),
     )
 
 
-def nodes_report(facts: ClusterFacts) -> NodesReport:
+def nodes_report(facts: Cluster) -> NodesReport:
     """Return the report of ``cluster.nodes``: the nodes and what is wrong with them."""
     report = status_report(facts)
     findings = [finding for finding in report.findings if not finding.code.startswith("LNK")]
     return NodesReport(**common_fields(facts, findings), nodes=report.nodes)
 
 
-def links_report(facts: ClusterFacts) -> LinksReport:
+def links_report(facts: Cluster) -> LinksReport:
     """Return the report of ``cluster.links``: the link matrix and what is wrong with links and membership."""
     report = status_report(facts)
     prefixes = ("LNK", "NOD", "COR", "QUO", "OUT", CONF_FAILS_RESTART)
@@ -254,7 +251,7 @@ def links_report(facts: ClusterFacts) -> LinksReport:
     return LinksReport(**common_fields(facts, findings), node_names=names, links=report.links)
 
 
-def node_rows(facts: ClusterFacts, members: Membership) -> tuple[NodeRow, ...]:
+def node_rows(facts: Cluster, members: Membership) -> tuple[NodeRow, ...]:
     """Return one row per node of hosts.toml, then one per member that hosts.toml does not list."""
     rows = [_row(facts, node, members) for node in facts.nodes]
     known = {node.name for node in facts.nodes}
@@ -262,7 +259,7 @@ def node_rows(facts: ClusterFacts, members: Membership) -> tuple[NodeRow, ...]:
     return tuple(sorted(rows, key=lambda row: row.nodeid or 0)) if facts.here else tuple(rows)
 
 
-def _row(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeRow:
+def _row(facts: Cluster, node: ClusterNode, members: Membership) -> NodeRow:
     peer = members.by_name(node.name)
     quorum = node.quorum.or_none
     machine = node.machine.or_none
@@ -289,7 +286,7 @@ def _row(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeRow:
     )
 
 
-def _unlisted(facts: ClusterFacts, peer: Peer, members: Membership) -> NodeRow:
+def _unlisted(facts: Cluster, peer: Peer, members: Membership) -> NodeRow:
     vms, _, containers, _ = _guest_counts(facts, peer.name, None)
     views = [viewer for part in members.partitions if peer.nodeid in part.members for viewer in part.viewers]
     where = "not queried from this node" if facts.here else "not listed in hosts.toml"
@@ -324,7 +321,7 @@ def _addresses(peer: Peer | None) -> tuple[LinkAddress, ...]:
     return tuple(LinkAddress(number, address) for number, address in peer.addresses) if peer else ()
 
 
-def _state(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeState:
+def _state(facts: Cluster, node: ClusterNode, members: Membership) -> NodeState:
     if not node.responded:
         if members.seen_by(node.name):
             return NodeState.UNREACHED
@@ -344,7 +341,7 @@ def _state(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeSta
     return NodeState.ONLINE if main and node.name in main.viewers else NodeState.APART
 
 
-def _note(node: NodeFacts) -> str:
+def _note(node: ClusterNode) -> str:
     if node.error is not None:
         return node.error.message
     if is_unread_due_to_load(node, node.quorum) or is_unread_due_to_load(node, node.pmxcfs):
@@ -359,14 +356,14 @@ def _note(node: NodeFacts) -> str:
 
 
 def _guest_counts(
-    facts: ClusterFacts, pve_name: str, node: NodeFacts | None
+    facts: Cluster, pve_name: str, node: ClusterNode | None
 ) -> tuple[int | None, int | None, int | None, int | None]:
     """Return the numbers of VMs, running VMs, containers and running containers on a node.
 
     The node's own lists are used, or else any copy of the guest list. If the node's /etc/pve does not respond, its
     processes still show which guests are running.
     """
-    here = node[GUESTS].listed.or_none if node else None
+    here = node.local_guests.or_none if node else None
 
     def count_running(vmids: Iterable[int]) -> int:
         states = (displayed_state(facts, node.name if node else "", vmid, GuestState.RUNNING) for vmid in vmids)
@@ -376,10 +373,10 @@ def _guest_counts(
         running_vms = count_running(guest.vmid for guest in here.vms if guest.status == "running")
         running_ct = Counter(guest.status for guest in here.containers)["running"]
         return len(here.vms), running_vms, len(here.containers), running_ct
-    processes = node[GUESTS].processes.or_none if node else None
-    guests = guest_list_of(facts, node.name) if node and node.guests_owned.is_read else reported_guests(facts)
+    processes = node.guest_processes.or_none if node else None
+    guests = guest_list_of(facts, node.name) if node and node.known_guests.is_read else reported_guests(facts)
     if guests.is_read:
-        own_guests = guests_on(guests.value, node_names(facts).in_inventory(pve_name))
+        own_guests = guests_on(guests.value, facts.names.in_inventory(pve_name))
         kinds = Counter(own_guests.values())
         running = [(vmid, kind) for vmid, kind in own_guests.items() if processes and vmid in processes.running]
         vms = count_running(vmid for vmid, kind in running if kind == "qemu") if processes else None
@@ -388,12 +385,12 @@ def _guest_counts(
     return None, None, None, None
 
 
-def usage_rows(facts: ClusterFacts) -> tuple[UsageRow, ...]:
+def usage_rows(facts: Cluster) -> tuple[UsageRow, ...]:
     """Return one row for each responding node; none if the usage was not read, as in an older recording."""
     return tuple(_usage_row(facts, node) for node in facts.responding_nodes if node.sections.issuperset(USAGE_SECTIONS))
 
 
-def _usage_row(facts: ClusterFacts, node: NodeFacts) -> UsageRow:
+def _usage_row(facts: Cluster, node: ClusterNode) -> UsageRow:
     root, memory, statistics = node[ROOT_DISK].or_none, node[MEMORY_USAGE].or_none, node[STATISTICS].or_none
     cpu_share = statistics.cpu_share if statistics else None
     return UsageRow(

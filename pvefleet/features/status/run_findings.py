@@ -11,8 +11,8 @@ from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.formatting import span
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.fired_timers import closing_fix, describe_fired_timers
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.held_run import RUNS, HeldRun
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.open_run import abort_after_rescue, abort_step, is_left_over, lost_holders, resume_after_fix
 
 _STOPPED = {"stopped": "stopped midway", "stuck": "failed midway", "paused": "is paused"}
@@ -23,7 +23,7 @@ _PROPAGATION_SECONDS = 60.0
 """Seconds that it may take until all nodes have learned that a run has started or ended."""
 
 
-def run_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def run_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield one finding for each run that holds a lease. Yield nothing unless *facts* include the RUNS section."""
     held: dict[str, dict[str, HeldRun]] = {}
     for node in facts.responding_nodes:
@@ -34,14 +34,14 @@ def run_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield _run_finding(facts, run, copies)
 
 
-def stopped_runs_by_guest(facts: ClusterFacts) -> Mapping[str, str]:
+def stopped_runs_by_guest(facts: Cluster) -> Mapping[str, str]:
     """Return the ID of each stopped run by the VMIDs of its failed steps, which have IDs such as ``rollback/100``."""
     copies = (node[RUNS].or_none for node in facts.responding_nodes if node.has(RUNS))
     stopped = (copy for copy in copies if copy is not None and copy.state in _STOPPED)
     return {vmid: copy.run for copy in stopped for step in copy.failed_steps for vmid in step.split("/")[1:2]}
 
 
-def _run_finding(facts: ClusterFacts, run: str, copies: Mapping[str, HeldRun]) -> Finding:
+def _run_finding(facts: Cluster, run: str, copies: Mapping[str, HeldRun]) -> Finding:
     # A node that was isolated in the meantime has an older copy.
     latest = max(copies.values(), key=lambda copy: (copy.at, copy.procedure))
     idle_seconds = min(copy.idle_seconds for copy in copies.values())
@@ -77,7 +77,7 @@ def _run_finding(facts: ClusterFacts, run: str, copies: Mapping[str, HeldRun]) -
     return finding
 
 
-def _stale_reason(facts: ClusterFacts, known: HeldRun, copies: Mapping[str, HeldRun]) -> str:
+def _stale_reason(facts: Cluster, known: HeldRun, copies: Mapping[str, HeldRun]) -> str:
     """Return a clause on why the lease is stale, or an empty string if the run may still continue."""
     fingerprints = {node.name: node.fingerprint for node in facts.responding_nodes if node.name in copies}
     if compare_with_cluster(known.cluster, fingerprints, list(copies)).match is ClusterMatch.ANOTHER:

@@ -11,17 +11,17 @@ from dataclasses import replace
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS, LockedGuest
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.features.guests.locks.findings import lock_findings
 from pvefleet.features.guests.locks.kinds import HIBERNATED
 from pvefleet.features.guests.real_state_findings import ha_resources
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.inventory import CLONE_LOCKS, RunningTasks, running_tasks
-from pvefleet.model.membership import membership
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.model.maybe import Maybe
+from pvefleet.model.node import ClusterNode
 
 Lock = tuple[int, str | None, int | None]
 """A VMID, the name of its lock, and the PID of its last task. A short task can escape both polls."""
@@ -31,13 +31,13 @@ _WITHOUT_TASK = frozenset({HIBERNATED, "mounted", "fstrim"})
 _HELD_FROM_OTHER_NODES = CLONE_LOCKS | {"migrate"}
 
 
-def stale_lock_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def stale_lock_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings about locks that no task holds. *facts* need GUESTS and MACHINE_STATES."""
     for guest in _suspects(facts):
         yield from lock_findings(facts, guest)
 
 
-def suspected_locks(facts: ClusterFacts) -> frozenset[Lock]:
+def suspected_locks(facts: Cluster) -> frozenset[Lock]:
     """Return the locks that no task seems to hold. If there are any, ``cluster.status`` polls again."""
     states = {node.name: seen.value for node in facts.nodes if (seen := node.get(MACHINE_STATES)) and seen.or_none}
     latest = {name: state.latest_tasks for name, state in states.items()}
@@ -46,30 +46,30 @@ def suspected_locks(facts: ClusterFacts) -> frozenset[Lock]:
     )
 
 
-def without_new_locks(facts: ClusterFacts, earlier: Collection[Lock]) -> ClusterFacts:
+def without_new_locks(facts: Cluster, earlier: Collection[Lock]) -> Cluster:
     """Return *facts* without the suspected locks that are not among the *earlier* suspects."""
     new = {vmid for vmid, *_ in suspected_locks(facts).difference(earlier)}
     return replace(facts, nodes=tuple(_without_locks(node, new) for node in facts.nodes)) if new else facts
 
 
-def _without_locks(node: NodeFacts, vmids: Collection[int]) -> NodeFacts:
+def _without_locks(node: ClusterNode, vmids: Collection[int]) -> ClusterNode:
     if not _locked_guests(node):
         return node
-    here = node[GUESTS].listed
+    here = node.local_guests
     assert here.is_read
     guests = replace(here.value, locked=tuple(guest for guest in here.value.locked if guest.vmid not in vmids))
     return node.with_value(GUESTS, node[GUESTS]._replace(listed=here.with_value(guests)))
 
 
-def _locked_guests(node: NodeFacts) -> tuple[LockedGuest, ...]:
-    return node[GUESTS].listed.value.locked if node[GUESTS].listed.or_none else ()
+def _locked_guests(node: ClusterNode) -> tuple[LockedGuest, ...]:
+    return node.local_guests.value.locked if node.local_guests.or_none else ()
 
 
-def _suspects(facts: ClusterFacts) -> Iterator[Guest]:
+def _suspects(facts: Cluster) -> Iterator[Guest]:
     if not any(map(_locked_guests, facts.responding_nodes)):
         return
-    members = membership(facts)
-    outside = hosts_outside_cluster(facts) if members.peers else {}
+    members = facts.membership
+    outside = facts.outside_hosts if members.peers else {}
     nodes = [node for node in facts.responding_nodes if node.name not in outside]
     tasks = RunningTasks({node.name: running_tasks(node) for node in nodes})
     online = {members.name_of(nodeid) for part in members.partitions for nodeid in part.members}
@@ -81,12 +81,14 @@ def _suspects(facts: ClusterFacts) -> Iterator[Guest]:
         resources = ha_resources(node)
         managed = None if resources is None else {resource.vmid for resource in resources}
         for locked in _locked_guests(node):
-            is_idle = tasks.has_task(locked.vmid, node.name, locked.conf) is False
+            is_idle = tasks.has_task(locked.vmid, node.name, locked.conf).is_no
             if is_idle and locked.conf.get("lock") not in unproven and not _is_removed_automatically(node, locked):
-                yield _idle_guest(node, locked, ha_managed=None if managed is None else locked.vmid in managed)
+                yield _idle_guest(
+                    node, locked, ha_managed=Maybe.UNKNOWN if managed is None else Maybe(locked.vmid in managed)
+                )
 
 
-def _is_removed_automatically(node: NodeFacts, locked: LockedGuest) -> bool:
+def _is_removed_automatically(node: ClusterNode, locked: LockedGuest) -> bool:
     """Check whether the lock belongs to a restore test, or is a backup lock that startall is about to remove."""
     test, states = node.get(ACTIVE_RESTORE_TEST), node.get(MACHINE_STATES)
     if test and test.or_none and test.or_none.test_id == locked.vmid:
@@ -95,8 +97,8 @@ def _is_removed_automatically(node: NodeFacts, locked: LockedGuest) -> bool:
     return bool(is_booting) and locked.conf.get("lock") == "backup"
 
 
-def _idle_guest(node: NodeFacts, locked: LockedGuest, *, ha_managed: bool | None) -> Guest:
-    processes = node[GUESTS].processes.or_none
+def _idle_guest(node: ClusterNode, locked: LockedGuest, *, ha_managed: Maybe) -> Guest:
+    processes = node.guest_processes.or_none
     state = GuestState.RUNNING if processes and locked.vmid in processes.running else GuestState.STOPPED
     return Guest(
         vmid=locked.vmid,
@@ -111,6 +113,6 @@ def _idle_guest(node: NodeFacts, locked: LockedGuest, *, ha_managed: bool | None
         config_missing=False,
         pool=None,
         ha_managed=ha_managed,
-        has_running_task=False,
+        has_running_task=Maybe.NO,
         owner_down=False,
     )

@@ -9,7 +9,6 @@ from dataclasses import replace
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding
 from pvefleet.core.native_errors import first_specific_error
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.node_logins import NODE_LOGINS
@@ -20,6 +19,8 @@ from pvefleet.features.changes.probes import suspect_lines
 from pvefleet.features.changes.sources.section import CHANGES
 from pvefleet.features.changes.suspects import possible_repair, suspects
 from pvefleet.features.reporting.unknown_causes import steps_before_a_repetition
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 _MAX_FAILURES, _MAX_SIBLINGS = 8, 3
 _STORAGE_OR_BRIDGE = re.compile(r"(?:^|[,=])([A-Za-z][\w.-]*):[^,]*-\d+-|\bbridge=([^,]+)")
@@ -27,13 +28,13 @@ _PATH = re.compile(r"(?:^|:)(/\S+|snippets/[^,\s]+)")
 """A hook or a bind mount."""
 
 
-def searched_failures(facts: ClusterFacts, findings: Sequence[Finding]) -> dict[int, Failure]:
+def searched_failures(facts: Cluster, findings: Sequence[Finding]) -> dict[int, Failure]:
     """Return the failures whose suspects are shown, by the position of their findings."""
     found = [(position, finding.failure) for position, finding in enumerate(findings) if finding.failure]
     return {position: _completed(facts, failure) for position, failure in found[:_MAX_FAILURES]}
 
 
-def _completed(facts: ClusterFacts, failure: Failure) -> Failure:
+def _completed(facts: Cluster, failure: Failure) -> Failure:
     """Add what a guest uses. A transfer whose login is known to fail becomes a failure of that login."""
     for source in (node for node in facts.responding_nodes if node.name == failure.nodes[0]):
         is_transfer = failure.kind is ObjectKind.STORAGE and not failure.name and len(failure.nodes) == 2
@@ -46,11 +47,11 @@ def _completed(facts: ClusterFacts, failure: Failure) -> Failure:
     return failure
 
 
-def _pve_names(facts: ClusterFacts, names: Sequence[str]) -> list[str]:
+def _pve_names(facts: Cluster, names: Sequence[str]) -> list[str]:
     return [node.pve_name for node in facts.nodes if node.name in names]
 
 
-def _used_by_guest(facts: ClusterFacts, vmid: str) -> Iterator[str]:
+def _used_by_guest(facts: Cluster, vmid: str) -> Iterator[str]:
     listings = (node[GUEST_CONFIGS].files.or_none for node in facts.responding_nodes if node.has(GUEST_CONFIGS))
     files = (file for listing in listings if listing for file in listing.files)
     conf = next((file.conf for file in files if str(file.vmid) == vmid and file.conf), None)
@@ -59,14 +60,14 @@ def _used_by_guest(facts: ClusterFacts, vmid: str) -> Iterator[str]:
         yield from _PATH.findall(value.partition(",")[0])
 
 
-def nodes_to_read(facts: ClusterFacts, failures: Sequence[Failure]) -> list[str]:
+def nodes_to_read(facts: Cluster, failures: Sequence[Failure]) -> list[str]:
     """Return the failing nodes and a few siblings. An overloaded node would delay the report."""
     names = [node.name for node in facts.responding_nodes if not (node.load and node.load.is_overloaded)]
     failing = [name for name in names if any(name in failure.nodes for failure in failures)]
     return [*failing, *[name for name in names if name not in failing][:_MAX_SIBLINGS]]
 
 
-def with_suspect_evidence(facts: ClusterFacts, findings: Sequence[Finding]) -> tuple[Finding, ...]:
+def with_suspect_evidence(facts: Cluster, findings: Sequence[Finding]) -> tuple[Finding, ...]:
     """Return *findings* with their suspects, each of which is shown once. *facts* need CHANGES."""
     states, failures = node_states(facts), searched_failures(facts, findings)
     result, shown = list(findings), list[Change | Difference]()
@@ -89,19 +90,19 @@ def with_suspect_evidence(facts: ClusterFacts, findings: Sequence[Finding]) -> t
     return tuple(result)
 
 
-def _target_errors(facts: ClusterFacts, failure: Failure) -> Iterator[str]:
+def _target_errors(facts: Cluster, failure: Failure) -> Iterator[str]:
     for node in _nodes(facts, failure.nodes[1:]) if failure.kind is ObjectKind.LOGIN else ():
         seen = node.get(SSH_JOURNAL)
         if error := first_specific_error(seen.or_else(()) if seen else ()):
             yield f"journal of sshd on {node.name}: {error}"
 
 
-def _unread(facts: ClusterFacts, failure: Failure) -> Iterator[str]:
+def _unread(facts: Cluster, failure: Failure) -> Iterator[str]:
     for node in _nodes(facts, failure.nodes):
         seen = node.get(CHANGES)
         if seen and seen.problem and seen.problem.kind is not ProblemKind.NOT_READ:
             yield f"the changes on {node.name} are unknown: {seen.problem.message}"
 
 
-def _nodes(facts: ClusterFacts, names: Sequence[str]) -> Iterator[NodeFacts]:
+def _nodes(facts: Cluster, names: Sequence[str]) -> Iterator[ClusterNode]:
     return (node for node in facts.responding_nodes if node.name in names)

@@ -11,10 +11,11 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.report import ClusterReport
 from pvefleet.facts.cluster import facts_script
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.sources import ParseCache
 from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 Report = TypeVar("Report", bound=ClusterReport)
 
@@ -22,7 +23,7 @@ _TIMEOUT = 5
 """``cluster.changes`` waits longer. A report must not be delayed much by what only adds evidence."""
 
 
-def with_suspects(fleet: Fleet, facts: ClusterFacts, report: Report) -> Report:
+def with_suspects(fleet: Fleet, facts: Cluster, report: Report) -> Report:
     """Return *report* with the suspects of its failures. Nothing is read or imported if there is no failure."""
     if not any(finding.failure for finding in report.findings):
         return report
@@ -35,7 +36,7 @@ def with_suspects(fleet: Fleet, facts: ClusterFacts, report: Report) -> Report:
     return replace(report, findings=findings.with_suspect_evidence(facts, report.findings))
 
 
-def _with_changes(fleet: Fleet, facts: ClusterFacts, failures: Sequence[Failure], names: Sequence[str]) -> ClusterFacts:
+def _with_changes(fleet: Fleet, facts: Cluster, failures: Sequence[Failure], names: Sequence[str]) -> Cluster:
     from pvefleet.facts.pve.ssh_journal import SSH_JOURNAL
     from pvefleet.features.changes.sources.section import CHANGES
 
@@ -59,7 +60,7 @@ def _with_changes(fleet: Fleet, facts: ClusterFacts, failures: Sequence[Failure]
     elif fleet.record is not None:
         fleet.record.add_advice_sections(sections, answers)
 
-    def completed(node: NodeFacts) -> NodeFacts:
+    def completed(node: ClusterNode) -> ClusterNode:
         for section in sections if node.name in answers else ():
             own = PollAnswers.from_answers(answers[node.name], frozenset(sections), ParseCache())
             node = node.with_value(section, section.parse(own))

@@ -18,7 +18,6 @@ from pvefleet.core.findings.ha import (
 )
 from pvefleet.core.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.replicas.coverage import coverage_findings
 from pvefleet.features.ha.best_practices import best_practice_findings
 from pvefleet.features.ha.estimate import estimate_placement
@@ -33,11 +32,9 @@ from pvefleet.features.status.design_checks import architecture_findings
 from pvefleet.features.wizards.ha_plan import HaPlan, is_managed, selected_guests, stage_procedure
 from pvefleet.features.wizards.ha_report import HaAnswers, HaStageKind, NodeLoss, Practice, PracticePoint
 from pvefleet.features.wizards.replica_nodes import replica_nodes
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import membership
-from pvefleet.model.replicas.jobs import replication_view
 
 CODES = {
     Practice.VOTES: (TWO_NODES_WITHOUT_QDEVICE, EVEN_VOTES, REMAINING_NODES_LOSE_QUORUM),
@@ -50,13 +47,13 @@ CODES = {
 """The findings that fail each item of the checklist."""
 
 
-def simulate_node_failures(projected: ClusterFacts) -> tuple[tuple[NodeLoss, ...], tuple[Finding, ...]]:
+def simulate_node_failures(projected: Cluster) -> tuple[tuple[NodeLoss, ...], tuple[Finding, ...]]:
     """Simulate the failure of each node in turn. Return the outcomes, and the findings of all simulations."""
     outcomes: list[NodeLoss] = []
     found: list[Finding] = []
     without_node: list[str] = []
     replicas = replica_nodes(projected)
-    for node in sorted(build_ha_model(projected).available_nodes.or_else(())):
+    for node in sorted(projected.ha.available_nodes.or_else(())):
         report = simulate_scenario(projected, Scenario(lost=(node,)))
         managed = [guest for guest in report.guests if guest.under_ha]
         recovered = [guest for guest in managed if guest.fate is OutcomeKind.RECOVERED and guest.runs]
@@ -87,7 +84,7 @@ def _stays_down(guest: GuestForecast, replicas: Collection[str]) -> str:
     return f"{guest.sid}: {guest.why}{where}"
 
 
-def guests_to_start(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
+def guests_to_start(facts: Cluster, answers: HaAnswers) -> tuple[str, ...]:
     """Return the stopped guests that HA starts once they are added."""
     guests = selected_guests(facts, answers.guests) if answers.start else ()
     return tuple(
@@ -95,9 +92,9 @@ def guests_to_start(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
     )
 
 
-def guests_to_move(facts: ClusterFacts, projected: ClusterFacts) -> tuple[str, ...]:
+def guests_to_move(facts: Cluster, projected: Cluster) -> tuple[str, ...]:
     """Return the guests that HA moves because of the planned rules, each with its estimated target."""
-    before, after = (estimate_placement(state, build_ha_model(state)).outcomes for state in (facts, projected))
+    before, after = (estimate_placement(state, state.ha).outcomes for state in (facts, projected))
     return tuple(
         f"{sid} -> {outcome.target}"
         for sid, outcome in after.items()
@@ -105,27 +102,25 @@ def guests_to_move(facts: ClusterFacts, projected: ClusterFacts) -> tuple[str, .
     )
 
 
-def checklist_findings(facts: ClusterFacts, plan: HaPlan, failure_findings: Sequence[Finding]) -> tuple[Finding, ...]:
+def checklist_findings(facts: Cluster, plan: HaPlan, failure_findings: Sequence[Finding]) -> tuple[Finding, ...]:
     """Return the findings that belong to the checklist, the most severe first."""
     known = frozenset(code for codes in CODES.values() for code in codes)
     found = (finding for finding in _all(facts, plan, failure_findings) if finding.code in known)
     return sort_by_severity({(finding.code, finding.subject): finding for finding in found}.values())
 
 
-def _all(facts: ClusterFacts, plan: HaPlan, failure_findings: Sequence[Finding]) -> Iterator[Finding]:
-    projected, ha = plan.projected, build_ha_model(plan.projected)
-    yield from architecture_findings(facts, membership(facts))
+def _all(facts: Cluster, plan: HaPlan, failure_findings: Sequence[Finding]) -> Iterator[Finding]:
+    projected, ha = plan.projected, plan.projected.ha
+    yield from architecture_findings(facts, facts.membership)
     yield from lrm_findings(facts, ha)
-    yield from conflict_findings(build_ha_model(facts), ha)
+    yield from conflict_findings(facts.ha, ha)
     adding = [stage_procedure(stage) for stage in plan.stages if stage.kind is HaStageKind.ADD]
     of_new_guests = [finding for add in adding for finding in add.findings(facts)]
     # The replicas are checked below, with the rules that the wizard adds.
     yield from (finding for finding in of_new_guests if finding.code != HA_NODE_WITHOUT_REPLICA)
     reported = {int(finding.subject) for finding in of_new_guests if finding.code == GUEST_BOUND_TO_ITS_NODE}
-    yield from best_practice_findings(projected, membership(projected), reported=reported)
-    yield from coverage_findings(
-        replication_view(projected), ha, allowed_nodes_by_sid(ha), projected.cluster or "cluster"
-    )
+    yield from best_practice_findings(projected, projected.membership, reported=reported)
+    yield from coverage_findings(projected.replication, ha, allowed_nodes_by_sid(ha), projected.cluster or "cluster")
     yield from failure_findings
 
 

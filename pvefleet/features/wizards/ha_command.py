@@ -7,12 +7,12 @@ from dataclasses import replace
 from pvefleet.cli.change import ChangeOptions, run_change
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.wizards import ha_checks, ha_plan
 from pvefleet.features.wizards.command import confirm_and_run, read_answers, wizard_language
 from pvefleet.features.wizards.ha_questions_view import HaPrompter
 from pvefleet.features.wizards.ha_report import HaAnswers, HaStageResult, HaWizardReport
 from pvefleet.features.wizards.report import StageOutcome
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 
 
@@ -32,7 +32,7 @@ def wizard(fleet: Fleet, *, answers: str, language: str, options: ChangeOptions)
     )
 
 
-def _ask(facts: ClusterFacts, prompter: HaPrompter) -> HaAnswers:
+def _ask(facts: Cluster, prompter: HaPrompter) -> HaAnswers:
     guests = ha_plan.eligible_guests(facts)
     managed = [guest for guest in guests if ha_plan.is_managed(facts, guest)]
     prompter.introduce(facts.cluster, guests, managed)
@@ -56,12 +56,12 @@ def _ask(facts: ClusterFacts, prompter: HaPrompter) -> HaAnswers:
     return replace(answers, shutdown=prompter.ask_shutdown(ha_plan.shutdown_policy(facts), ha_plan.POLICIES))
 
 
-def _validate_answer(facts: ClusterFacts, answers: HaAnswers, **more: str) -> None:
+def _validate_answer(facts: Cluster, answers: HaAnswers, **more: str) -> None:
     """Raise UsageError or Refused if one more answer conflicts with the earlier answers."""
     ha_plan.validate_answers(facts, replace(answers, **{name: (text,) for name, text in more.items()}))  # type: ignore[arg-type]
 
 
-def _planned(facts: ClusterFacts, answers: HaAnswers, language: str) -> HaWizardReport:
+def _planned(facts: Cluster, answers: HaAnswers, language: str) -> HaWizardReport:
     intended = ha_plan.plan_ha(facts, answers)
     losses, of_losses = ha_checks.simulate_node_failures(intended.projected)
     found = ha_checks.checklist_findings(facts, intended, of_losses)

@@ -10,7 +10,6 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.procedure import Procedure
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -33,9 +32,9 @@ from pvefleet.features.ha.rule_settings import (
 from pvefleet.features.wizards.ha_report import HaAnswers, HaStage, HaStageKind
 from pvefleet.features.wizards.replica_nodes import partly_replicated, ranked
 from pvefleet.features.wizards.simulated_ha import with_guests, with_members, with_rule
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.ha.state import HaModel
 
 READS = (
     *(QUORUM, COROSYNC, HA, GUESTS, GUEST_CONFIGS),
@@ -52,15 +51,15 @@ class HaPlan:
     """The planned stages, and the facts as they would be afterwards."""
 
     stages: tuple[HaStage, ...]
-    projected: ClusterFacts
+    projected: Cluster
 
 
-def eligible_guests(facts: ClusterFacts) -> tuple[Guest, ...]:
+def eligible_guests(facts: Cluster) -> tuple[Guest, ...]:
     """Return the guests that can become HA resources."""
-    return tuple(guest for guest in guest_inventory(facts).guests if not guest.is_template)
+    return tuple(guest for guest in facts.guests if not guest.is_template)
 
 
-def selected_guests(facts: ClusterFacts, text: str) -> tuple[Guest, ...]:
+def selected_guests(facts: Cluster, text: str) -> tuple[Guest, ...]:
     """Return the guests that match a selector. Raise UsageError for a template, which HA cannot start."""
     guests = match_guests(facts, parse(text)).guests
     templates = [str(guest.vmid) for guest in guests if guest.is_template]
@@ -69,27 +68,27 @@ def selected_guests(facts: ClusterFacts, text: str) -> tuple[Guest, ...]:
     return guests
 
 
-def is_managed(facts: ClusterFacts, guest: Guest) -> bool:
+def is_managed(facts: Cluster, guest: Guest) -> bool:
     """Check whether a guest is already an HA resource."""
-    return sid_of(guest) in build_ha_model(facts).resources.or_else({})
+    return sid_of(guest) in facts.ha.resources.or_else({})
 
 
-def supports_rules(facts: ClusterFacts) -> bool:
+def supports_rules(facts: Cluster) -> bool:
     """Check whether the cluster supports affinity rules. Proxmox VE 8 has only HA groups."""
-    return build_ha_model(facts).all_support_rules is not False
+    return facts.ha.all_support_rules is not False
 
 
-def shutdown_policy(facts: ClusterFacts) -> str:
+def shutdown_policy(facts: Cluster) -> str:
     """Return the current HA shutdown policy."""
-    files = build_ha_model(facts).files
+    files = facts.ha.files
     return files.options.shutdown_policy if files else POLICIES[0]
 
 
-def plan_ha(facts: ClusterFacts, answers: HaAnswers) -> HaPlan:
+def plan_ha(facts: Cluster, answers: HaAnswers) -> HaPlan:
     """Return the stages that remain to be run, in order. Raise UsageError or Refused for invalid answers."""
     if answers.shutdown not in ("", *POLICIES):
         raise UsageError(f"shutdown must be one of {', '.join(POLICIES)}, not {answers.shutdown!r}")
-    guests, current = selected_guests(facts, answers.guests), build_ha_model(facts)
+    guests, current = selected_guests(facts, answers.guests), facts.ha
     if not current.resources.is_read:
         raise Refused("the HA resource configuration could not be read")
     new = [guest for guest in guests if sid_of(guest) not in current.resources.value]
@@ -118,15 +117,15 @@ def plan_ha(facts: ClusterFacts, answers: HaAnswers) -> HaPlan:
     return HaPlan(tuple(planned), facts)
 
 
-def restrictable(facts: ClusterFacts, answers: HaAnswers) -> str:
+def restrictable(facts: Cluster, answers: HaAnswers) -> str:
     """Return a selector for the HA resources that the wizard can restrict to the nodes with their replicas."""
     stages = plan_ha(facts, replace(answers, restrict_to_replicas="@all")).stages
     return ",".join(dict(stage.options)["guests"] for stage in stages if stage.kind is HaStageKind.REPLICAS)
 
 
 def _restricted(
-    facts: ClusterFacts, current: HaModel, selector: str, preferences: Sequence[tuple[Sequence[Guest], str]]
-) -> tuple[ClusterFacts, list[HaStage], set[int]]:
+    facts: Cluster, current: HaModel, selector: str, preferences: Sequence[tuple[Sequence[Guest], str]]
+) -> tuple[Cluster, list[HaStage], set[int]]:
     """Restrict the selected guests to their replica nodes. Return the new facts, the commands and the guests' IDs.
 
     A guest that already has another node affinity rule or group is skipped. Its warning stays in the report.
@@ -140,9 +139,9 @@ def _restricted(
         except Refused:
             # Rules and groups cannot be changed during an upgrade from Proxmox VE 8.
             continue
-        resources = build_ha_model(facts).resources.or_else({})
+        resources = facts.ha.resources.or_else({})
         has_group = any(resources[sid_of(guest)].group for guest in guests)
-        if stage and (has_group or any(conflict_findings(build_ha_model(facts), build_ha_model(updated)))):
+        if stage and (has_group or any(conflict_findings(facts.ha, updated.ha))):
             continue
         facts = updated
         stages += [stage] if stage else []
@@ -150,10 +149,10 @@ def _restricted(
     return facts, stages, restricted
 
 
-def validate_answers(facts: ClusterFacts, answers: HaAnswers) -> None:
+def validate_answers(facts: Cluster, answers: HaAnswers) -> None:
     """Raise UsageError or Refused if the answers do not fit the cluster, or lead to rules that HA would ignore."""
     projected = plan_ha(facts, answers).projected
-    for finding in conflict_findings(build_ha_model(facts), build_ha_model(projected)):
+    for finding in conflict_findings(facts.ha, projected.ha):
         raise UsageError(finding.message, hint=finding.evidence[0])
 
 
@@ -170,14 +169,14 @@ def _add_stage(guests: Sequence[Guest], answers: HaAnswers) -> HaStage:
 
 
 def _add_rule(
-    facts: ClusterFacts, current: HaModel, kind: HaStageKind, guests: Sequence[Guest], nodes: str
-) -> tuple[ClusterFacts, HaStage | None]:
+    facts: Cluster, current: HaModel, kind: HaStageKind, guests: Sequence[Guest], nodes: str
+) -> tuple[Cluster, HaStage | None]:
     """Return the facts with a new rule or group, and the stage that adds it, which is None if it already exists."""
     together, apart, strict = kind is HaStageKind.TOGETHER, kind is HaStageKind.APART, kind is HaStageKind.REPLICAS
     if (together or apart) and len(guests) == 1:
         message = f"a resource affinity rule needs at least two guests, but only {guests[0].vmid} was given"
         raise UsageError(message, hint="separate the guests with commas")
-    view, named = build_ha_model(facts), [str(guest.vmid) for guest in guests][:_MAX_IDS_IN_NAME]
+    view, named = facts.ha, [str(guest.vmid) for guest in guests][:_MAX_IDS_IN_NAME]
     name = "-".join((kind, *named))
     request = rules_command.parse_rule_options(
         guests=_vmids(guests), prefer=nodes, together=together, apart=apart, strict=strict
@@ -244,10 +243,8 @@ def stage_procedure(stage: HaStage) -> Procedure[Any]:
     )
 
 
-def manual_commands(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
+def manual_commands(facts: Cluster, answers: HaAnswers) -> tuple[str, ...]:
     """Return the native commands that the operator must run, because pvefleet has no command for them."""
     if answers.shutdown in ("", shutdown_policy(facts)):
         return ()
-    return (
-        f"On {build_ha_model(facts).source_node}: pvesh set /cluster/options --ha shutdown_policy={answers.shutdown}",
-    )
+    return (f"On {facts.ha.source_node}: pvesh set /cluster/options --ha shutdown_policy={answers.shutdown}",)

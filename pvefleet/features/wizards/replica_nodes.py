@@ -5,43 +5,39 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.placement.fit import Doubt
 from pvefleet.features.guests.placement.node_fit import needs_of
 from pvefleet.features.ha import rules_command
 from pvefleet.features.ha.resource_steps import DISABLED, IGNORED
 from pvefleet.features.ha.rule_request import resolve_node_names, sid_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.ha.node_selection import placement_constraints
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.jobs import effective_target
 
 
-def replica_nodes(facts: ClusterFacts) -> Mapping[int, frozenset[str]]:
+def replica_nodes(facts: Cluster) -> Mapping[int, frozenset[str]]:
     """Return the replication targets of each guest that has replicated local disks."""
-    replication = replication_view(facts)
+    replication = facts.replication
     targets: dict[int, set[str]] = defaultdict(set)
     for job in replication.jobs:
         if not job.remove_job:
             targets[job.guest].add(effective_target(replication, job))
     return {
         guest.vmid: frozenset(targets[guest.vmid])
-        for guest in guest_inventory(facts).guests
+        for guest in facts.guests
         if guest.vmid in targets and not isinstance(needs := needs_of(facts, guest), Doubt) and needs.disks
     }
 
 
-def partly_replicated(
-    facts: ClusterFacts, selected: Sequence[Guest]
-) -> Iterator[tuple[tuple[Guest, ...], frozenset[str]]]:
+def partly_replicated(facts: Cluster, selected: Sequence[Guest]) -> Iterator[tuple[tuple[Guest, ...], frozenset[str]]]:
     """Yield the selected HA resources whose disks are on some nodes but not on all, with those nodes.
 
     Guests that are kept together must share one node affinity rule. They are yielded together, with their common nodes.
     """
-    ha, replicas = build_ha_model(facts), replica_nodes(facts)
+    ha, replicas = facts.ha, replica_nodes(facts)
     resources, companions = ha.resources.or_else({}), placement_constraints(ha).together_with
-    managed = {sid_of(guest): guest for guest in guest_inventory(facts).guests if sid_of(guest) in resources}
+    managed = {sid_of(guest): guest for guest in facts.guests if sid_of(guest) in resources}
     handled: set[str] = set()
     for guest in selected:
         sid = sid_of(guest)
@@ -56,7 +52,7 @@ def partly_replicated(
             yield guests, nodes
 
 
-def ranked(facts: ClusterFacts, nodes: Collection[str], preferred: str) -> str:
+def ranked(facts: Cluster, nodes: Collection[str], preferred: str) -> str:
     """Return *nodes* as a value of ``--prefer``, in the order of the *preferred* value. Unranked nodes come last."""
     remaining = set(resolve_node_names(facts, list(nodes)))
     ranks = []

@@ -6,17 +6,17 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from parsers.ha_resources_cfg import HaResource
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.rule_settings import RuleSettings, with_group, with_rules
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.ha.state import HaModel
 
 
-def with_guests(facts: ClusterFacts, guests: Iterable[tuple[Guest, str]]) -> ClusterFacts:
+def with_guests(facts: Cluster, guests: Iterable[tuple[Guest, str]]) -> Cluster:
     """Return the facts with *guests* added as HA resources, each with its requested state."""
-    view = build_ha_model(facts)
+    view = facts.ha
     new = {
         sid_of(guest): HaResource(sid_of(guest), sid_of(guest)[:2], guest.vmid, state, None, None, None, None, "")
         for guest, state in guests
@@ -26,17 +26,17 @@ def with_guests(facts: ClusterFacts, guests: Iterable[tuple[Guest, str]]) -> Clu
     )
 
 
-def with_rule(facts: ClusterFacts, name: str, settings: RuleSettings) -> ClusterFacts:
+def with_rule(facts: Cluster, name: str, settings: RuleSettings) -> Cluster:
     """Return the facts with one more rule."""
-    return _with_ha_config(facts, with_rules(facts, build_ha_model(facts), {name: settings}))
+    return _with_ha_config(facts, with_rules(facts, facts.ha, {name: settings}))
 
 
-def with_members(facts: ClusterFacts, name: str, settings: RuleSettings, sids: tuple[str, ...]) -> ClusterFacts:
+def with_members(facts: Cluster, name: str, settings: RuleSettings, sids: tuple[str, ...]) -> Cluster:
     """Return the facts with one more group, which contains the resources *sids*."""
-    return _with_ha_config(facts, with_group(facts, build_ha_model(facts), name, settings, dict.fromkeys(sids, name)))
+    return _with_ha_config(facts, with_group(facts, facts.ha, name, settings, dict.fromkeys(sids, name)))
 
 
-def _with_ha_config(facts: ClusterFacts, view: HaModel) -> ClusterFacts:
+def _with_ha_config(facts: Cluster, view: HaModel) -> Cluster:
     """Return the facts with the HA configuration on every node replaced by that of *view*."""
     nodes = []
     for node in facts.nodes:

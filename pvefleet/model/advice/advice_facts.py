@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import AnyFacts, NodeFacts
 from pvefleet.facts.section import Section
 from pvefleet.model.cached_per_facts import cached_per_facts
 
 
-def with_advice_facts(facts: ClusterFacts) -> ClusterFacts:
+def with_advice_facts(facts: AnyFacts) -> AnyFacts:
     """Return *facts* with the sections that were read only for advice."""
     return _merged(facts) if any(node.for_advice for node in facts.nodes) else facts
 
 
-def only_for_advice(facts: ClusterFacts, *sections: Section) -> ClusterFacts:
+def only_for_advice(facts: AnyFacts, *sections: Section) -> AnyFacts:
     """Return *facts* in which these sections add no findings, but still decide the advice."""
 
     def hide(node: NodeFacts) -> NodeFacts:
@@ -26,7 +26,7 @@ def only_for_advice(facts: ClusterFacts, *sections: Section) -> ClusterFacts:
 
 
 @cached_per_facts
-def _merged(facts: ClusterFacts) -> ClusterFacts:
+def _merged(facts: AnyFacts) -> AnyFacts:
     def merge(node: NodeFacts) -> NodeFacts:
         more = node.for_advice or {}
         values = {**{section.name: value for section, value in more.items()}, **node.values}

@@ -17,6 +17,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP, CephDaemons, CephFacts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.names import node_names
 from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
 
@@ -76,7 +77,7 @@ def is_ceph_responding(facts: ClusterFacts) -> Verdict:
     return _all_answered(*status_and_osd_map(facts))
 
 
-def is_ceph_healthy(facts: ClusterFacts) -> Verdict:
+def is_ceph_healthy(facts: Cluster) -> Verdict:
     """Check that all monitors are in quorum, all "in" OSDs are up, and all placement groups are active and clean."""
     return first_unmet((all_monitors_in_quorum, are_osds_up, all_pgs_clean), facts)
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.guest_conf import GuestConf
+from pvefleet.model.maybe import Maybe
 from pvefleet.model.nodes.standing import Standing
 
 
@@ -34,8 +35,8 @@ class Guest:
         config_from: the node from which the configuration was read; empty if it was not read.
         config_missing: if there is no configuration, whether its directory was read and the file was missing.
         pool: empty if the guest is in no pool, None if that is unknown.
-        ha_managed: whether the guest is an HA resource; None if that is unknown.
-        has_running_task: whether a task is running on the guest; None if the owner's tasks were not read.
+        ha_managed: whether the guest is an HA resource.
+        has_running_task: whether a task is running on the guest.
         owner_down: whether the owner is missing from the membership of every responding node.
         outside: the owner's relation to the cluster if the owner is outside it; None for a guest on a member.
         config_changed_at: the Unix time at which the configuration was last written or moved; 0 if that is unknown.
@@ -52,8 +53,8 @@ class Guest:
     config_from: str
     config_missing: bool
     pool: str | None
-    ha_managed: bool | None
-    has_running_task: bool | None
+    ha_managed: Maybe
+    has_running_task: Maybe
     owner_down: bool
     outside: Standing | None = None
     config_changed_at: int = 0

@@ -21,6 +21,7 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.guest import Dispute, Guest, GuestInventory, GuestState
 from pvefleet.model.guests.outside import merge_standalone_nodes, with_outside_nodes
 from pvefleet.model.guests.ownership import Place, guest_list_of
+from pvefleet.model.maybe import Maybe
 from pvefleet.model.membership import Membership, membership
 from pvefleet.model.names import node_names
 from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
@@ -76,12 +77,6 @@ def guest_inventory(facts: ClusterFacts) -> GuestInventory:
     return with_outside_nodes(cluster, found, strangers, running)
 
 
-@cached_per_facts
-def guests_by_vmid(facts: ClusterFacts) -> Mapping[int, Guest]:
-    """Return the guests of :func:`guest_inventory` by VMID."""
-    return {guest.vmid: guest for guest in guest_inventory(facts).guests}
-
-
 def _standalone_inventory(facts: ClusterFacts, node: NodeFacts, standing: Standing) -> GuestInventory:
     """Return the own guests of a node outside the cluster. Its data about other nodes is outdated and ignored."""
     found = _Resolver(facts, [node], Membership((), ())).inventory()
@@ -118,16 +113,16 @@ class RunningTasks:
         self._backing_up = {node for node, kind, task_id in tasks if kind == "vzdump" and not task_id.isdigit()}
         self._cloning = any(kind in CLONE_TASKS for _, kind, _ in tasks)
 
-    def has_task(self, vmid: int, node: str, conf: GuestConf | None) -> bool | None:
-        """Return whether a task works on a guest of *node*; None if that is unknown."""
+    def has_task(self, vmid: int, node: str, conf: GuestConf | None) -> Maybe:
+        """Return whether a task works on a guest of *node*."""
         if vmid in self.vmids:
-            return True
+            return Maybe.YES
         # One backup task can cover many guests, and a clone task carries the VMID of its source guest.
         if conf and node in self._backing_up and held_by_backup(conf):
-            return True
+            return Maybe.YES
         if conf and self._cloning and conf.get("lock") in CLONE_LOCKS:
-            return True
-        return False if node in self.read_nodes else None
+            return Maybe.YES
+        return Maybe.NO if node in self.read_nodes else Maybe.UNKNOWN
 
 
 def running_tasks(node: NodeFacts) -> Sequence[tuple[str, str]] | None:
@@ -219,7 +214,7 @@ class _Resolver:
             config_from=copy.reader if copy else "",
             config_missing=copy is None and (self._everything or node in self._looked),
             pool=None if self._pools is None else self._pool_of.get(vmid, ""),
-            ha_managed=None if self._ha is None else vmid in self._ha,
+            ha_managed=Maybe.UNKNOWN if self._ha is None else Maybe(vmid in self._ha),
             has_running_task=self._tasks.has_task(vmid, node, conf),
             owner_down=node in self._down,
             config_changed_at=copy.file.changed_at if copy else 0,

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from pvefleet.core.fingerprint import is_in_another_cluster
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import AnyFacts, ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.facts.storage.volumes import VOLUMES
@@ -62,7 +62,7 @@ def _outside_standing(node: NodeFacts, record: ConfFile, *, listed: bool) -> Sta
     return Standing.ALONE if node.conf_running_file.kind is ProblemKind.ABSENT and not listed else None
 
 
-def without_outside_disks(facts: ClusterFacts, keep: Collection[str] = ()) -> ClusterFacts:
+def without_outside_disks(facts: AnyFacts, keep: Collection[str] = ()) -> AnyFacts:
     """Return *facts* without the disks of hosts outside the cluster, except for the hosts in *keep*.
 
     The volumes on such a host are not orphans of the cluster, whatever their VMIDs.

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from enum import StrEnum
 
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import AnyFacts, ClusterFacts, NodeFacts
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.model.membership import in_no_cluster, membership, newest_corosync_conf, own_conf
 
@@ -36,7 +36,7 @@ def cluster_conf(facts: ClusterFacts) -> ConfFile | None:
     return record if record and record.conf.cluster_name == facts.cluster else None
 
 
-def restrict_to_nodelist(facts: ClusterFacts) -> ClusterFacts:
+def restrict_to_nodelist(facts: AnyFacts) -> AnyFacts:
     """Return *facts* restricted to the nodes in the nodelist, including those that are offline.
 
     hosts.toml also lists nodes that have not joined yet, and cluster health checks must ignore them. A node whose join
@@ -50,7 +50,7 @@ def restrict_to_nodelist(facts: ClusterFacts) -> ClusterFacts:
     return replace(facts, nodes=inside)
 
 
-def without_unjoined_nodes(facts: ClusterFacts, *, keep: Collection[str] = ()) -> ClusterFacts:
+def without_unjoined_nodes(facts: AnyFacts, *, keep: Collection[str] = ()) -> AnyFacts:
     """Return *facts* without the nodes in hosts.toml that have not joined any cluster yet.
 
     A node is kept if any copy of corosync.conf on any node lists it: it may be removed, isolated, or in another

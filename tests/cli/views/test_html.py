@@ -17,7 +17,6 @@ from pvefleet.engine.journal import Entry
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.reports.timeline import NodeQuorum, QuorumPeriod, Span, TimelineReport
 from pvefleet.engine.timeline import step_spans, unix_time
-from pvefleet.facts.cluster import assemble
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.replay.recording import load
 from pvefleet.features.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
@@ -28,6 +27,7 @@ from pvefleet.features.runbooks.report import NodeAddresses, PaperReport
 from pvefleet.features.status.html_view import status_page
 from pvefleet.features.status.reports import status_report
 from pvefleet.features.status.view import node_table, status_lines
+from pvefleet.model.cluster import reconcile
 from tests.support.failover_world import failover_facts
 from tests.support.runbooks import fill_test_runbook, parse_test_runbook, with_a_dead_node
 
@@ -111,7 +111,7 @@ def test_status_page_formats_the_commands_of_a_fix_as_code() -> None:
 
 
 def test_status_page_has_every_line_and_table_cell_of_the_terminal_output() -> None:
-    report = status_report(assemble(load(RECORDINGS / "pve02-dead", frozenset({GUESTS}))))
+    report = status_report(reconcile(load(RECORDINGS / "pve02-dead", frozenset({GUESTS}))))
     columns, rows = node_table(report.nodes, detailed=True, qdevice=report.qdevice)
     lines = {title: text.plain for title, text in status_lines(report)}
     cells = [cell if isinstance(cell, str) else cell[0] for row in rows for cell in row]

@@ -6,7 +6,6 @@ import pytest
 
 from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.guests.placement.node_fit import can_recover
-from pvefleet.model.guests.inventory import guests_by_vmid
 from tests.support.failover_world import failover_facts, make_failover_world
 
 HIBERNATED = (
@@ -35,4 +34,4 @@ def test_a_hibernated_vm_does_not_resume_elsewhere_with_a_local_volume(disk: str
     world.vm(100, "pve02", HIBERNATED.format(disk, ram))
     facts = failover_facts(world)
 
-    assert f"the VM is hibernated, and {why}" in can_recover(facts, guests_by_vmid(facts)[100], "pve03").all_obstacles
+    assert f"the VM is hibernated, and {why}" in can_recover(facts, facts.guests_by_vmid[100], "pve03").all_obstacles

@@ -15,7 +15,6 @@ from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.guests.placement.node_fit import can_migrate
 from pvefleet.features.membership.former_guests import Disks, former_guests
 from pvefleet.features.migration.migrate_and_failback import Migrate
-from pvefleet.model.guests.inventory import guests_by_vmid
 from tests.support.drain_stage import make_empty_world
 from tests.support.failover_world import failover_facts, make_failover_world
 from tests.support.in_memory.world import World
@@ -49,7 +48,7 @@ def with_plugin(world: World, *, option: str = "", answer: str = "") -> World:
 def test_a_migration_follows_the_answer_of_proxmox_and_then_storage_cfg(option: str, answer: str, why: str) -> None:
     facts = with_plugin(make_empty_world(), option=option, answer=answer).facts(*Migrate.reads)
 
-    fit = can_migrate(facts, guests_by_vmid(facts)[100], "pve03")
+    fit = can_migrate(facts, facts.guests_by_vmid[100], "pve03")
 
     assert (fit.why, fit.may_try) == (why, why != LOCAL)
 

@@ -17,6 +17,7 @@ from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.features.guests.listing import guest_list
 from pvefleet.features.guests.selector import parse
 from pvefleet.features.status.reports import status_report
+from pvefleet.model.cluster import reconcile
 from tests.support.in_memory.world import World
 
 
@@ -37,7 +38,7 @@ def test_replayed_recording_gives_the_same_status_report_as_the_live_facts(tmp_p
     recording.save(raw_facts, tmp_path / "rec")
     loaded = recording.load(tmp_path / "rec", frozenset({GUESTS}))
 
-    assert status_report(cluster_facts.assemble(loaded)) == status_report(cluster_facts.assemble(raw_facts))
+    assert status_report(reconcile(loaded)) == status_report(reconcile(raw_facts))
 
 
 def test_recording_preserves_the_type_message_and_hint_of_node_errors(tmp_path: Path) -> None:
@@ -82,8 +83,8 @@ def test_recording_redacts_guest_passwords_and_gives_the_same_guest_list(tmp_pat
     recording.save(raw_facts, tmp_path / "rec")
     loaded = recording.load(tmp_path / "rec", frozenset({GUEST_CONFIGS}))
 
-    facts = cluster_facts.assemble(loaded)
-    assert guest_list(facts, parse("@all")) == guest_list(cluster_facts.assemble(raw_facts), parse("@all"))
+    facts = reconcile(loaded)
+    assert guest_list(facts, parse("@all")) == guest_list(reconcile(raw_facts), parse("@all"))
     first = facts.nodes[0][GUEST_CONFIGS]
     assert first is not None
     assert first.files.or_none is not None

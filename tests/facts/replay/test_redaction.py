@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts import cluster
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.replay import recording
 from pvefleet.facts.section import all_sections
 from pvefleet.features.ha.status_command import ha_status_report
 from pvefleet.features.snapshots.config import snapshot_config
+from pvefleet.model.cluster import reconcile
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.scenarios.status_reports import REPORTS, render_text_and_json
 
@@ -97,7 +97,7 @@ def test_a_redacted_recording_gives_the_same_reports(tmp_path: Path) -> None:
     raw_facts = cluster_with_secrets().poll(*all_sections().values())
     recording.save(raw_facts, tmp_path / "rec")
 
-    live, replayed = cluster.assemble(raw_facts), cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
+    live, replayed = reconcile(raw_facts), reconcile(recording.load(tmp_path / "rec", frozenset()))
 
     for report in (*REPORTS.values(), ha_status_report):
         assert render_text_and_json(report(replayed)) == render_text_and_json(report(live))
@@ -106,7 +106,7 @@ def test_a_redacted_recording_gives_the_same_reports(tmp_path: Path) -> None:
 def test_snapshot_config_diff_still_shows_which_redacted_values_differ(tmp_path: Path) -> None:
     recording.save(cluster_with_secrets().poll(GUEST_CONFIGS), tmp_path / "rec")
 
-    facts = cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
+    facts = reconcile(recording.load(tmp_path / "rec", frozenset()))
 
     changed = {line.partition(":")[0] for line in snapshot_config(facts, "100", "before", diff=True).diff or ()}
     assert {"-args", "+args"} <= changed

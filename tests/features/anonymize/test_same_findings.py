@@ -8,13 +8,14 @@ from typing import Any
 
 import pytest
 
-from pvefleet.facts.cluster import RawFacts, assemble
+from pvefleet.facts.cluster import RawFacts
 from pvefleet.facts.replay.recording import RecordedOptions
 from pvefleet.features.anonymize import pseudonyms
 from pvefleet.features.anonymize.outputs import SourceMasker
 from pvefleet.features.anonymize.poll import anonymize_poll
 from pvefleet.features.anonymize.pseudonyms import Pseudonyms
 from pvefleet.features.status.check import check_report, checked_sections
+from pvefleet.model.cluster import reconcile
 from tests.core.findings.cases import changes
 from tests.core.findings.cases.case import Case
 from tests.core.findings.cases.common import reboot_findings
@@ -31,7 +32,7 @@ def anonymized(raw_facts: RawFacts) -> RawFacts:
 
 
 def check_codes(raw_facts: RawFacts) -> list[str]:
-    return sorted(finding.code for finding in check_report(assemble(raw_facts)).findings)
+    return sorted(finding.code for finding in check_report(reconcile(raw_facts)).findings)
 
 
 @pytest.mark.slow

@@ -7,13 +7,13 @@ from dataclasses import replace
 import pytest
 
 from pvefleet.core.errors import ExitCode, UsageError
-from pvefleet.facts import cluster
 from pvefleet.facts.guests import configs as guest_configs
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.features.guests.listing import guest_list
 from pvefleet.features.guests.report import ListedGuest
 from pvefleet.features.guests.selector import SelectorError, parse
+from pvefleet.model.cluster import reconcile
 from pvefleet.model.guests.guest import GuestState
 from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
 from tests.support.in_memory.world import World
@@ -178,7 +178,7 @@ def test_the_cost_of_guest_list_grows_linearly_with_the_number_of_guests() -> No
         guest_configs._parsed.cache_clear()
 
         def read() -> None:
-            listed = guest_list(cluster.assemble(poll), parse("@all,-vm1?0")).guests
+            listed = guest_list(reconcile(poll), parse("@all,-vm1?0")).guests
             assert (len(listed), sum(guest.snapshots or 0 for guest in listed)) == (guests - 10, 2 * (guests - 10))
 
         return count_operations(read)

@@ -10,7 +10,6 @@ import pytest
 
 from pvefleet.engine import planning
 from pvefleet.engine.procedure import Procedure
-from pvefleet.facts.cluster import assemble
 from pvefleet.facts.replay import recording
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
@@ -26,6 +25,7 @@ from pvefleet.features.snapshots.rollback import RollbackGuest
 from pvefleet.features.status.command import cluster_status
 from pvefleet.features.status.reports import status_report
 from pvefleet.features.status.sections import STATUS_SECTIONS
+from pvefleet.model.cluster import reconcile
 from tests.support.drain_stage import make_empty_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
@@ -77,7 +77,7 @@ def test_an_older_recording_keeps_the_pool_of_its_follow_up_poll(
     older = replace(raw, sections=raw.sections - {MAPPED_DEVICES} | {Section("pools-of-paused-vms", ())})
     recording.save(older, tmp_path / "older")
 
-    replayed = assemble(recording.load(tmp_path / "older", frozenset(STATUS_SECTIONS)))
+    replayed = reconcile(recording.load(tmp_path / "older", frozenset(STATUS_SECTIONS)))
 
     assert [finding.code for finding in status_report(replayed).findings] == codes
 

@@ -7,10 +7,10 @@ import json
 
 import pytest
 
-from pvefleet.facts.cluster import assemble
 from pvefleet.facts.pve.ha import HA, HA_HISTORY
 from pvefleet.features.ha.checks import ha_groups_report, ha_report, ha_rules_report, ha_summary
 from pvefleet.features.ha.view import ha_summary_text
+from pvefleet.model.cluster import reconcile
 from tests.support.in_memory.world import World
 from tests.support.operation_count import count_operations
 from tests.support.report_output import lines_that_must_fit, present, without_next_line
@@ -241,7 +241,7 @@ def test_the_cost_of_the_ha_report_grows_linearly_with_the_number_of_guests(monk
         poll = large_world(guests).poll(HA, HA_HISTORY)
 
         def show() -> None:
-            report = ha_report(assemble(poll))
+            report = ha_report(reconcile(poll))
             render(report, monkeypatch)
             present(report, as_json=True, out=io.StringIO())
             assert len(report.services) == guests
@@ -257,9 +257,9 @@ def test_a_rule_that_conflicts_with_all_others_gives_short_reasons_at_linear_cos
         world = large_world(guests)
         world.resource_affinity("crowd", "positive", ",".join(f"vm:{1000 + index}" for index in range(guests)))
         poll = world.poll(HA, HA_HISTORY)
-        report = ha_report(assemble(poll))
+        report = ha_report(reconcile(poll))
         assert {row.verdict.value for row in report.rules} == {"ignored"}
         assert max(len(reason) for row in report.rules for reason in row.reasons) < 200
-        return count_operations(lambda: ha_report(assemble(poll)))
+        return count_operations(lambda: ha_report(reconcile(poll)))
 
     assert operations(500) <= 12 * operations(50)

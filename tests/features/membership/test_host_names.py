@@ -18,7 +18,6 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.inventory import Inventory
 from pvefleet.engine import planning
 from pvefleet.engine.procedure import Procedure
-from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -36,6 +35,7 @@ from pvefleet.features.replication.status import replication_report
 from pvefleet.features.snapshots.create import CreateSnapshots
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.reports import status_report
+from pvefleet.model.cluster import reconcile
 from pvefleet.transport.inventory import load_inventory
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World
@@ -93,7 +93,7 @@ class NamedWorld(World):
 
 def facts_of(world: NamedWorld, *sections: Section) -> ClusterFacts:
     listed = tuple((entry.name, entry.pve_name) for entry in world.inventory.nodes)
-    return assemble(replace(world.poll(*sections), nodes=listed))
+    return reconcile(replace(world.poll(*sections), nodes=listed))
 
 
 def inventory(called: tuple[Name, ...]) -> Inventory:

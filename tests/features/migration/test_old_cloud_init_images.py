@@ -12,7 +12,6 @@ from pvefleet.features.guests.placement.node_fit import can_migrate
 from pvefleet.features.guests.placement.storage_map import StorageMap
 from pvefleet.features.guests.placement.volume_fit import cloud_init_images, volumes_are_absent
 from pvefleet.features.migration.migrate_and_failback import Migrate
-from pvefleet.model.guests.inventory import guests_by_vmid
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
@@ -45,7 +44,7 @@ def test_a_migration_frees_the_old_image_only_on_the_target(storage: str, kind: 
 @pytest.mark.parametrize(("storage", "kind", "name"), IMAGES)
 def test_the_old_image_blocks_a_migration_by_ha(storage: str, kind: str, name: str) -> None:
     facts = world_with_old_image(storage, kind, name).facts(*Migrate.reads)
-    guest = guests_by_vmid(facts)[100]
+    guest = facts.guests_by_vmid[100]
 
     (obstacle,) = can_migrate(facts, guest, "pve02", by_ha=True).obstacles
 
@@ -58,7 +57,7 @@ def test_the_old_image_is_found_under_its_name_on_the_target_storage() -> None:
     world.storage_contents["pve02"]["files", "dir"] = ("100/vm-100-cloudinit.raw",)
     facts = world.facts(*Migrate.reads)
 
-    images = cloud_init_images(facts, guests_by_vmid(facts)[100], "pve02", StorageMap.parse("files"))
+    images = cloud_init_images(facts, facts.guests_by_vmid[100], "pve02", StorageMap.parse("files"))
 
     assert images == ("files:100/vm-100-cloudinit.raw",)
 

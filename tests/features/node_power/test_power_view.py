@@ -15,12 +15,13 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.evidence import BMC_OF_ANOTHER_SERVER
 from pvefleet.core.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.core.findings.removal import MUST_NOT_BOOT_AGAIN
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import TakenRisk
 from pvefleet.model.evidence.checks import evaluate_evidence
 from tests.support.report_output import present
 from tests.support.scenarios.evidence_checks import OPERATOR_STATEMENT, evidence_of_no_response
 
-UNPLUGGED = "fab node.power pve02 on --accept QUO-W-0003:pve02='its cluster network is unplugged'"
+UNPLUGGED = TaskCall("node.power pve02 on").accepting("QUO-W-0003:pve02", "its cluster network is unplugged")
 FORCED = EXPECTED_VOTES_SET_MANUALLY.finding(
     "pve02", "quorum was set by hand", fix=(pvefleet_step("Unplug it, then", UNPLUGGED),)
 )

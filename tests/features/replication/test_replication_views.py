@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from pvefleet.core.errors import ExitCode, UnreachableReason, UsageError
@@ -166,10 +168,7 @@ def test_replication_status_shows_nodes_by_their_names_in_hosts_toml() -> None:
     renamed = type(facts)(
         facts.cluster,
         facts.taken_at,
-        tuple(
-            type(node)(**{f: getattr(node, f) for f in node.__slots__} | {"name": f"x-{node.name}"})
-            for node in facts.nodes
-        ),
+        tuple(replace(node, name=f"x-{node.name}") for node in facts.nodes),
         facts.clock_limit,
     )
 

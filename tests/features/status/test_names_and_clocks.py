@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from pvefleet.core.report import ClusterReport
-from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.room import ROOM
@@ -15,6 +14,7 @@ from pvefleet.facts.host.health import HEALTH
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.reports import status_report
 from pvefleet.features.status.sections import STATUS_SECTIONS
+from pvefleet.model.cluster import reconcile
 from pvefleet.model.nodes.identity import identity_findings
 from tests.support.in_memory.world import World
 from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02 as cluster_with_guests
@@ -57,7 +57,7 @@ def test_a_node_name_used_as_a_corosync_link_address_must_resolve_on_all_nodes()
 
 def facts_with_first_node_listed_as(world: World, name: str) -> ClusterFacts:
     poll = world.poll(*STATUS_SECTIONS, HEALTH, GUEST_CONFIGS, ROOM)
-    return assemble(replace(poll, nodes=((name, name), *poll.nodes[1:])))
+    return reconcile(replace(poll, nodes=((name, name), *poll.nodes[1:])))
 
 
 @pytest.mark.parametrize("name", ["PVE01", "first"])

@@ -28,6 +28,7 @@ from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.report import NodeState
 from pvefleet.features.status.reports import links_report, nodes_report, status_report
+from pvefleet.model.cluster import reconcile
 from pvefleet.transport.waiting import WaitSnapshot
 from tests.support.fleets import NetworkedNode, fleet_of
 from tests.support.in_memory.world import World
@@ -188,6 +189,6 @@ def test_the_extended_wait_for_an_overloaded_node_is_shown_while_it_lasts() -> N
 def test_replaying_a_recording_reproduces_the_overload_finding(tmp_path: Path) -> None:
     recording.save(cluster_with(OVERLOADED, delay=999).poll(), tmp_path / "recording")
 
-    facts = cluster.assemble(recording.load(tmp_path / "recording", frozenset()))
+    facts = reconcile(recording.load(tmp_path / "recording", frozenset()))
 
     assert codes(status_report(facts)) == [("NOD-W-0015", "pve02")]

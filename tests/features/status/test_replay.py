@@ -9,7 +9,6 @@ import pytest
 
 from pvefleet.cli.on_node import replay_fleet
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.facts import cluster
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -23,6 +22,7 @@ from pvefleet.features.guests.selector import parse
 from pvefleet.features.replication.report_command import read_log, replication_status
 from pvefleet.features.replication.status import replication_report
 from pvefleet.features.status.reports import status_report
+from pvefleet.model.cluster import reconcile
 from pvefleet.transport.environment import Environment
 from tests.support.in_memory.state.replication import HOUR
 from tests.support.in_memory.world import World, make_storage_world
@@ -55,10 +55,10 @@ def test_every_report_replayed_from_a_recording_equals_the_live_report(command: 
     poll = faulty_cluster().poll(*all_sections().values())
     recording.save(poll, tmp_path / "rec")
 
-    replayed = cluster.assemble(recording.load(tmp_path / "rec", EVERYTHING))
+    replayed = reconcile(recording.load(tmp_path / "rec", EVERYTHING))
 
     make = REPORTS[command]
-    assert render_text_and_json(make(replayed)) == render_text_and_json(make(cluster.assemble(poll)))
+    assert render_text_and_json(make(replayed)) == render_text_and_json(make(reconcile(poll)))
 
 
 def fleet_of(directory: Path) -> Any:
@@ -72,7 +72,7 @@ def test_a_replay_keeps_the_node_selection_of_the_recorded_command(tmp_path: Pat
     replayed = list_guests(fleet_of(tmp_path / "rec"), "@all")
 
     assert [guest.vmid for guest in replayed.guests] == [101]
-    assert replayed == guest_list(cluster.assemble(poll), parse("@all"), ("pve02",))
+    assert replayed == guest_list(reconcile(poll), parse("@all"), ("pve02",))
 
 
 def test_a_replayed_replication_status_applies_the_guest_selector(tmp_path: Path) -> None:
@@ -116,6 +116,6 @@ def test_replaying_an_older_recording_warns_about_a_missing_source(tmp_path: Pat
         outcome.value.answers.by_name.pop("members")  # type: ignore[attr-defined]
     recording.save(poll, tmp_path / "rec")
 
-    report = status_report(cluster.assemble(recording.load(tmp_path / "rec", frozenset())))
+    report = status_report(reconcile(recording.load(tmp_path / "rec", frozenset())))
 
     assert ("OUT-W-0003", "file") in [(finding.code, finding.subject) for finding in report.findings]

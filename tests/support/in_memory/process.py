@@ -13,11 +13,11 @@ from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.engine.reports.runs import RunEvent
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.base import BASE
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.quorum.qnetd import QNETD
 from pvefleet.facts.section import Login, Reads, Section
 from pvefleet.features.diagnosis.failed_step_command import journal_failures
+from pvefleet.model.cluster import Cluster
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, WorldConnection
 
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_FACTS_CACHE: dict[str, ClusterFacts] = {}
+_FACTS_CACHE: dict[str, Cluster] = {}
 _FACTS_CACHE_SIZE = 200
 """The size of the facts cache. The cluster states of one run recur in the next, but a sweep produces thousands."""
 
 
-def facts_of(world: World, sections: frozenset[Section]) -> ClusterFacts:
+def facts_of(world: World, sections: frozenset[Section]) -> Cluster:
     """Return the facts of a cluster model. They are cached until the model changes."""
     key = f"{sorted(sections)} {world.fingerprint}"
     if key not in _FACTS_CACHE:
@@ -92,7 +92,7 @@ class Process:
             examine_failures=journal_failures,
         )
 
-    def _observe(self, reads: Reads) -> ClusterFacts:
+    def _observe(self, reads: Reads) -> Cluster:
         if not self._polling:
             self.pass_kill_point()
         self._polling = True

@@ -16,10 +16,10 @@ from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.core.node import CommandResult, Outcome
 from pvefleet.facts import cluster as cluster_facts
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.quorum.corosync import REACH
 from pvefleet.facts.section import OtherCluster, Reads, Section, all_sections
+from pvefleet.model.cluster import Cluster, reconcile
 from tests.support.corosync_texts import conf_text
 from tests.support.in_memory.node import NOW, Answer, WorldNode
 from tests.support.in_memory.node_filters import as_sent
@@ -69,7 +69,7 @@ class World(
         self.nodes = {node: WorldNode(node, nodeid) for nodeid, node in enumerate(names, 1)}
         self.listed = list(self.nodes)
         """The nodes in hosts.toml."""
-        self.read_other_clusters: Callable[[Any, ClusterFacts, Reads], ClusterFacts] | None = None
+        self.read_other_clusters: Callable[[Any, Cluster, Reads], Cluster] | None = None
         super().__init__()
 
     def __getitem__(self, name: str) -> WorldNode:
@@ -99,12 +99,12 @@ class World(
         for node in self.nodes.values():
             node.overrides[source] = answer
 
-    def facts(self, *sections: Section | OtherCluster, here: str = "") -> ClusterFacts:
+    def facts(self, *sections: Section | OtherCluster, here: str = "") -> Cluster:
         """Return the cluster's facts, collected by the product's code. The default sections are REACH and GUESTS."""
         own = (section for section in sections if not isinstance(section, OtherCluster))
-        return cluster_facts.assemble(self.poll(*own, here=here))
+        return reconcile(self.poll(*own, here=here))
 
-    def with_other_clusters(self, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
+    def with_other_clusters(self, facts: Cluster, reads: Reads) -> Cluster:
         """Return *facts* with the other clusters that *reads* requests."""
         return self.read_other_clusters(self, facts, reads) if self.read_other_clusters else facts
 

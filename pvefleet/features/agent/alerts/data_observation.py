@@ -14,12 +14,12 @@ from pvefleet.core.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.core.findings.replication import GUEST_NOT_AT_JOB_SOURCE, POWER_ON_OVERWRITES_DATA
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.features.guests.replicas.lost_disks import disks_of
 from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.model.advice.advice_facts import with_advice_facts
-from pvefleet.model.replicas.jobs import ReplicationView, effective_target, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target
 from pvefleet.model.replicas.target_only import target_only_data
 from pvefleet.model.replicas.unsalvaged import job_to, unsalvaged_findings
 
@@ -74,10 +74,10 @@ class DataObservation:
     given_up: Mapping[int, float] = field(default_factory=dict)
 
 
-def observe_data(facts: ClusterFacts, findings: Iterable[Finding], runs: Iterable[KnownRun]) -> DataObservation:
+def observe_data(facts: Cluster, findings: Iterable[Finding], runs: Iterable[KnownRun]) -> DataObservation:
     """Return the observation for a check with these *findings*. Only *runs* show what the operator has given up."""
     facts = with_advice_facts(facts)
-    view = replication_view(facts)
+    view = facts.replication
     endangered = {
         (finding.code, finding.subject): frozenset(
             place for place in _places(facts, finding) if not _is_migrating(view, place[0])
@@ -96,8 +96,8 @@ def observe_data(facts: ClusterFacts, findings: Iterable[Finding], runs: Iterabl
     )
 
 
-def _places(facts: ClusterFacts, finding: Finding) -> list[Place]:
-    view = replication_view(facts)
+def _places(facts: Cluster, finding: Finding) -> list[Place]:
+    view = facts.replication
     if finding.code == POWER_ON_OVERWRITES_DATA:
         return [(int(vmid), finding.subject) for vmid in finding.affected]
     if finding.code == UNREPLICATED_DATA:
@@ -117,7 +117,7 @@ def _is_migrating(view: ReplicationView, vmid: int) -> bool:
     return conf is not None and conf.get("lock") == "migrate"
 
 
-def _volumes(facts: ClusterFacts, view: ReplicationView) -> Iterator[tuple[Place, Volumes]]:
+def _volumes(facts: Cluster, view: ReplicationView) -> Iterator[tuple[Place, Volumes]]:
     unsynced = set(unsynced_replicas(facts))
     for node, member in view.owners.items():
         attached, renamed = defaultdict[int, list[tuple[int, ...]]](list), defaultdict[int, list[int]](list)

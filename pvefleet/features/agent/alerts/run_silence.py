@@ -10,9 +10,9 @@ from pvefleet.core.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED
 from pvefleet.core.formatting import span
 from pvefleet.engine.announcement import MAX_SILENCE, Announced, Announcement
 from pvefleet.engine.journal import TAKEN
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.held_run import RUNS, HeldRun
 from pvefleet.features.agent.alerts.causes import Located
+from pvefleet.model.cluster import Cluster
 
 _CLOCK_TOLERANCE = 5.0
 
@@ -26,7 +26,7 @@ class AnnouncementCopy:
     announcement: Announcement
 
 
-def expected_now(facts: ClusterFacts, copies: Sequence[AnnouncementCopy]) -> Iterator[Announced]:
+def expected_now(facts: Cluster, copies: Sequence[AnnouncementCopy]) -> Iterator[Announced]:
     """Yield the expectations that are in effect."""
     for copy in _newest(copies).values():
         alive = _is_alive(facts, copy)
@@ -46,7 +46,7 @@ def is_expected(located: Located, expected: Sequence[Announced]) -> bool:
 
 
 def with_run_liveness(
-    facts: ClusterFacts, findings: Sequence[Finding], copies: Sequence[AnnouncementCopy]
+    facts: Cluster, findings: Sequence[Finding], copies: Sequence[AnnouncementCopy]
 ) -> Iterator[Finding]:
     """Yield *findings*, corrected by the announcements, which show much sooner than a journal whether a run lives."""
     newest = _newest(copies)
@@ -71,13 +71,13 @@ def _newest(copies: Sequence[AnnouncementCopy]) -> dict[str, AnnouncementCopy]:
     return {copy.run: copy for copy in ordered}
 
 
-def _is_alive(facts: ClusterFacts, copy: AnnouncementCopy) -> bool:
+def _is_alive(facts: Cluster, copy: AnnouncementCopy) -> bool:
     held = _leases(facts, copy.run)
     if not held or max(held, key=lambda lease: lease.at).state != TAKEN:
         return False
     return copy.age <= MAX_SILENCE or any(lease.has_running_command for lease in held)
 
 
-def _leases(facts: ClusterFacts, run: str) -> list[HeldRun]:
+def _leases(facts: Cluster, run: str) -> list[HeldRun]:
     held = (node[RUNS].or_none for node in facts.responding_nodes if node.has(RUNS))
     return [lease for lease in held if lease is not None and lease.run == run]

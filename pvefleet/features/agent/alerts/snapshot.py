@@ -11,8 +11,6 @@ from pvefleet.core.findings.ceph import OSD_DOWN
 from pvefleet.core.findings.quorum import CLUSTER_PARTITIONED, QUORUM_LOST
 from pvefleet.core.findings.storage import GUESTS_ON_HUNG_STORAGE, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, observations_at, observations_in
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.features.agent.alerts.causes import Located
@@ -24,8 +22,9 @@ from pvefleet.features.status.check import all_checks
 from pvefleet.features.status.check_report import CheckReport
 from pvefleet.features.status.check_sources import AREAS
 from pvefleet.model.ceph.health import osd_hosts
-from pvefleet.model.membership import in_no_cluster, membership
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.membership import in_no_cluster
+from pvefleet.model.node import ClusterNode
 
 _BOOT_SECONDS = 120.0
 """Seconds after a boot in which a node may be alone only because its network is not up yet."""
@@ -77,7 +76,7 @@ class Snapshot:
 
 
 def take_snapshot(
-    facts: ClusterFacts,
+    facts: Cluster,
     report: CheckReport,
     *,
     observer: str,
@@ -100,7 +99,7 @@ def take_snapshot(
     expected = tuple(expected_now(facts, announcements))
     unexpected = {located.key for located in open_ if not is_expected(located, expected)}
     machines = [node.machine.value for node in facts.responding_nodes if node.machine.or_none]
-    quorate = any(part.quorate for part in membership(facts).partitions)
+    quorate = any(part.quorate for part in facts.membership.partitions)
     return Snapshot(
         cluster=report.cluster,
         observer=observer,
@@ -118,7 +117,7 @@ def take_snapshot(
     )
 
 
-def side_of(facts: ClusterFacts, observer: str) -> tuple[str, ...]:
+def side_of(facts: Cluster, observer: str) -> tuple[str, ...]:
     """Return the responding nodes that share their alerts with *observer*: those of its corosync partition.
 
     A node that is in no partition, or that is alone because it has just booted, belongs to the main partition.
@@ -126,7 +125,7 @@ def side_of(facts: ClusterFacts, observer: str) -> tuple[str, ...]:
     booting = {node.name for node in facts.responding_nodes if _has_just_booted(node)}
     minorities = [
         part.viewers
-        for part in membership(facts).partitions[1:]
+        for part in facts.membership.partitions[1:]
         if not part.quorate and not (len(part.members) == 1 and booting.issuperset(part.viewers))
     ]
     apart = {name for viewers in minorities for name in viewers}
@@ -134,22 +133,22 @@ def side_of(facts: ClusterFacts, observer: str) -> tuple[str, ...]:
     return next((viewers for viewers in minorities if observer in viewers), main)
 
 
-def is_cluster_readable(facts: ClusterFacts, observer: str) -> bool:
+def is_cluster_readable(facts: Cluster, observer: str) -> bool:
     """Check that *observer* is on the quorate side and has read most of its members. A heartbeat requires this."""
-    main = membership(facts).main
+    main = facts.membership.main
     if main is None:
         return len(facts.nodes) == 1 and in_no_cluster(facts.nodes[0])
     return main.quorate and main.viewers[0] in side_of(facts, observer) and 2 * len(main.viewers) > len(main.members)
 
 
-def _has_just_booted(node: NodeFacts) -> bool:
+def _has_just_booted(node: ClusterNode) -> bool:
     return node.machine.is_read and node.machine.value.uptime < _BOOT_SECONDS
 
 
-def _gaps(facts: ClusterFacts) -> dict[str, frozenset[Gap]]:
+def _gaps(facts: Cluster) -> dict[str, frozenset[Gap]]:
     checks = [check for check in all_checks() if check.area]
 
-    def gaps_of(area: str, node: NodeFacts) -> Iterator[Gap]:
+    def gaps_of(area: str, node: ClusterNode) -> Iterator[Gap]:
         sections = [section for check in checks if check.area == area for section in check.reads]
         declared = (seen for section in sections for seen in observations_in(node.get(section)))
         for seen in (*observations_at(node, AREAS.get(area, ())), *declared):
@@ -165,9 +164,9 @@ def _gaps(facts: ClusterFacts) -> dict[str, frozenset[Gap]]:
 class _Locator:
     """Finds the nodes of a finding by looking up its subject among the cluster's nodes, links, guests and jobs."""
 
-    def __init__(self, facts: ClusterFacts) -> None:
-        members = membership(facts)
-        view = replication_view(facts)
+    def __init__(self, facts: Cluster) -> None:
+        members = facts.membership
+        view = facts.replication
         names = [node.name for node in facts.nodes]
         self._by_subject: dict[str, set[str]] = {}
         for vmid in view.guests.or_else(()):
@@ -184,7 +183,7 @@ class _Locator:
             (OSD_DOWN, str(osd)): {host} for osd, host in osd_hosts(facts).items() if host in names
         }
         for node in facts.responding_nodes:
-            for storage in node[ROOM].storages.or_else(()):
+            for storage in node.storage_states.or_else(()):
                 if storage.status == "inactive":
                     self._by_code.setdefault((STORAGE_NOT_ONLINE, storage.name), set()).add(node.name)
         for name, mounts in hung_storages(facts).items():

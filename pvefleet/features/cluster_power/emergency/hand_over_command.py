@@ -13,7 +13,6 @@ from pvefleet.core.errors import NodeError, PvefleetError, TimedOut
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts import cluster
 from pvefleet.facts.cluster import NodeReading, RawFacts
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve import pmxcfs
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import compose_script, script_seconds
@@ -21,7 +20,7 @@ from pvefleet.features.cluster_power.emergency.bundle import bundle_for
 from pvefleet.features.cluster_power.emergency.order import CALLER, EXCHANGE, RECEIVE, Order
 from pvefleet.features.cluster_power.emergency.procedure import HAND_OVER_TIMEOUT
 from pvefleet.features.cluster_power.emergency.record import NewerFormat, NodeRecord, read_records
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster, reconcile
 from pvefleet.transport.fanout import start_in_background
 
 MAX_WAIT_SECONDS = 3.0
@@ -81,7 +80,7 @@ class Contacts:
         self.by_name = {node.name: Contact(node) for node in fleet.nodes}
         self._polls = {name: start_in_background(partial(self._poll, one)) for name, one in self.by_name.items()}
 
-    def facts(self, *, is_urgent: bool) -> ClusterFacts:
+    def facts(self, *, is_urgent: bool) -> Cluster:
         """Return the facts of the nodes that respond soon after the first.
 
         If *is_urgent*, the wait gets shorter once half of the nodes have responded, and ends if corosync has lost the
@@ -94,20 +93,18 @@ class Contacts:
                 if is_urgent and 2 * responded >= len(contacts):
                     end = min(end, self._clock() + GRACE_SECONDS)
                     facts = self._assemble(self._clock() - began)
-                    members = membership(facts)
+                    members = facts.membership
                     if members.main and not any(map(members.seen_by, pending)):
                         return facts
             self._fleet.environment.pause(_TICK_SECONDS)
         return self._assemble(self._clock() - began)
 
-    def _assemble(self, seconds: float) -> ClusterFacts:
+    def _assemble(self, seconds: float) -> Cluster:
         fleet = self._fleet
         outcomes = tuple(contact.reading or _pending(name, seconds) for name, contact in self.by_name.items())
         names = tuple((entry.name, entry.pve_name) for entry in fleet.entries)
         taken_at, skew = fleet.environment.timestamp(), fleet.policy.clock_skew_seconds
-        return cluster.assemble(
-            RawFacts(fleet.cluster, taken_at, skew, fleet.here, self._script.sections, names, outcomes)
-        )
+        return reconcile(RawFacts(fleet.cluster, taken_at, skew, fleet.here, self._script.sections, names, outcomes))
 
     def hand_over(self, order: Order, seconds_left: Callable[[], float]) -> None:
         """Start handing the job to all nodes of *order*. A node whose poll is still pending gets it afterwards."""

@@ -32,7 +32,6 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, VerificationStep
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
@@ -60,11 +59,10 @@ from pvefleet.features.guests.startup import startup_of
 from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.model import cluster_health
 from pvefleet.model.ceph import health as ceph_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import CONSOLE_TASKS, guest_inventory
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import membership
-from pvefleet.model.names import node_names
+from pvefleet.model.guests.inventory import CONSOLE_TASKS
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.releases import lacks_disarm_command
 from pvefleet.model.nodes.standing import without_unjoined_nodes
 from pvefleet.model.verdict import MET, Verdict, unmet
@@ -126,7 +124,7 @@ class EmergencyShutdown(Procedure[Premise]):
     def confirmation(self, premise: Premise | None) -> Confirmation:
         return Confirmation(premise.cluster if premise else "")
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         leases = [lease for node in facts.responding_nodes if (lease := node[RUNS].or_none)]
         for lease in {lease.run: lease for lease in leases if lease.procedure != self.name}.values():
             command = f" ({lease.procedure})" if lease.procedure else ""
@@ -148,7 +146,7 @@ class EmergencyShutdown(Procedure[Premise]):
         if self.auto_start:
             yield from shutdown_marker.auto_start_findings(facts)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.or_none}
         if not facts.responding_nodes:
             raise Refused("no node is reachable")
@@ -156,8 +154,8 @@ class EmergencyShutdown(Procedure[Premise]):
         return Premise(
             cluster=facts.cluster,
             hostnames={
-                **{peer.name: peer.name for peer in membership(facts).peers if not peer.listed},
-                **node_names(facts).cluster_names,
+                **{peer.name: peer.name for peer in facts.membership.peers if not peer.listed},
+                **facts.names.cluster_names,
             },
             boots=boots,
             authkey=facts.fingerprint.authkey,
@@ -166,8 +164,8 @@ class EmergencyShutdown(Procedure[Premise]):
             providers=_running_providers(facts),
         )
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
-        processes = [node[GUESTS].processes.or_none for node in facts.responding_nodes if node.has(GUESTS)]
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+        processes = [node.guest_processes.or_none for node in facts.responding_nodes if node.has(GUESTS)]
         vmids = sorted(vmid for found in processes if found for vmid in found.running)
         others = [name for name in premise.hostnames if name not in premise.boots]
         also = f"; also {listed(others)}, if another node can connect" if others else ""
@@ -262,7 +260,7 @@ class EmergencyShutdown(Procedure[Premise]):
         )
 
 
-def plan_emergency(procedure: EmergencyShutdown, facts: ClusterFacts) -> planning.Planned:
+def plan_emergency(procedure: EmergencyShutdown, facts: Cluster) -> planning.Planned:
     """Return the plan, which only a wrong identity refuses. A member that hosts.toml does not list is not one."""
     planned = planning.plan(procedure, without_unjoined_nodes(facts), ())
     report = planned.report
@@ -278,17 +276,17 @@ def plan_emergency(procedure: EmergencyShutdown, facts: ClusterFacts) -> plannin
     return replace(planned, report=report)
 
 
-def _running_providers(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
-    running = (guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
+def _running_providers(facts: Cluster) -> tuple[ClusterGuest, ...]:
+    running = (guest for guest in facts.guests if guest.state is GuestState.RUNNING)
     guests = with_provider_levels(facts, [ClusterGuest(guest.vmid, guest.type, guest.node) for guest in running])
     return tuple(guest for guest in guests if guest.provider_level)
 
 
-def _running_guests(facts: ClusterFacts, providers: Sequence[ClusterGuest]) -> list[GuestRecord]:
+def _running_guests(facts: Cluster, providers: Sequence[ClusterGuest]) -> list[GuestRecord]:
     levels = {guest.vmid: guest.provider_level for guest in providers}
     guests = []
     for node in facts.responding_nodes:
-        processes = node[GUESTS].processes.or_none
+        processes = node.guest_processes.or_none
         for guest in node[GUEST_MARKS].guests.or_else(()):
             if processes and guest.vmid in processes.running:
                 startup = startup_of(guest.conf)
@@ -316,29 +314,29 @@ def _off_title(node: str, premise: Premise) -> str:
     return f"power off {node}"
 
 
-def _runs_ceph(facts: ClusterFacts, name: str) -> bool:
+def _runs_ceph(facts: Cluster, name: str) -> bool:
     node = facts.node(name)
     return bool(node[CEPH].daemons.or_none) and ceph_health.runs_ceph_daemons(facts, name)
 
 
-def _will_be_reset(node: NodeFacts) -> bool:
-    watchdog = node[HA].watchdog.or_none
+def _will_be_reset(node: ClusterNode) -> bool:
+    watchdog = node.watchdog.or_none
     return bool(watchdog and watchdog.armed) and not (node.pmxcfs.or_none and node.pmxcfs.value.writable)
 
 
-def _have_been_off(facts: ClusterFacts, *, boots: Mapping[str, str]) -> Verdict:
+def _have_been_off(facts: Cluster, *, boots: Mapping[str, str]) -> Verdict:
     """Check that these nodes are off or have rebooted. The regular shutdown's checks take too long to import."""
     for node in (node for node in facts.nodes if node.name in boots):
         if node.responded and (not node.machine.is_read or node.machine.value.boot_id == boots[node.name]):
             return unmet(f"{node.name} is still reachable")
-        if not node.responded and membership(facts).seen_by(node.name):
+        if not node.responded and facts.membership.seen_by(node.name):
             return unmet(f"{node.name} is unreachable but still in the corosync membership")
     return MET
 
 
-def _is_ha_irrelevant(facts: ClusterFacts, *, boots: Mapping[str, str]) -> Verdict:
+def _is_ha_irrelevant(facts: Cluster, *, boots: Mapping[str, str]) -> Verdict:
     """Check that HA is not in use, or that the nodes have been powered off."""
     if _have_been_off(facts, boots=boots).met:
         return MET
-    is_used = build_ha_model(facts).has_resources or cluster_health.armed_nodes(facts)
+    is_used = facts.ha.has_resources or cluster_health.armed_nodes(facts)
     return unmet("HA is in use") if is_used else MET

@@ -23,7 +23,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.pve.ha import HA
@@ -33,8 +32,7 @@ from pvefleet.facts.section import Section
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.model import cluster_health
-from pvefleet.model.guests.ownership import reported_on
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum.timers import cluster_timers
 
@@ -107,22 +105,22 @@ class SetExpectedVotes(Procedure[Premise]):
         """Return the statement that the nodes are off, or the number of votes if their BMCs confirm it."""
         return Confirmation(self.special_hosts.off_confirmation or f"expected {self.votes}")
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield a finding for each doubt about an offline node, and for a number that corosync would reject."""
         yield from expected.expected_votes_findings(facts, self.votes)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         """Return what is at risk if one of the offline nodes is still running."""
         if not premise.absent:
             return ()
         offline = listed(premise.absent)
-        guests = sorted(vmid for node in premise.absent for vmid in reported_on(facts, node))
+        guests = sorted(vmid for node in premise.absent for vmid in facts.reported_on(node))
         lines = []
         if guests:
             lines.append(f"guests of {offline} that could run twice: {listed(guests)}")
         return (*lines, f"worst case: split brain and data loss if any of these nodes still runs: {offline}")
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         status, timers = expected.main_quorum_status(facts), cluster_timers(facts)
         if status is None or timers is None:
             raise Refused("could not read the corosync membership on any node")
@@ -176,7 +174,7 @@ class SetExpectedVotes(Procedure[Premise]):
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         if outcome.is_open and outcome.observe:
-            members = membership(outcome.observe(frozenset()))
+            members = outcome.observe(frozenset()).membership
             if returned := [node for node in outcome.premise.absent if members.seen_by(node)]:
                 yield remark(f"This run no longer applies, because {listed(returned)} rejoined the cluster")
                 yield suggest(outcome.abort_command)
@@ -231,7 +229,7 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
     def nothing_to_do_reason(self) -> str:
         return "expected votes already equal the total of all nodes"
 
-    def premise(self, facts: ClusterFacts) -> RestorePremise:
+    def premise(self, facts: Cluster) -> RestorePremise:
         configured, timers = expected.configured_votes(facts), cluster_timers(facts)
         if configured is None or timers is None:
             raise Refused("could not read the configured votes from corosync.conf on any node")

@@ -9,7 +9,6 @@ from typing import Any
 
 from parsers.ip_addr import Interface
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.network import NETWORK, NetworkFiles
 from pvefleet.facts.host.next_boot import NEXT_BOOT
 from pvefleet.facts.host.packages import UPGRADE
@@ -25,7 +24,8 @@ from pvefleet.features.diagnosis.sources.boot_system import (
     ORDERING_CYCLES,
 )
 from pvefleet.features.diagnosis.sources.nics import BOOT_NICS, BootNics
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 READS: frozenset[Section] = frozenset(
     {NEXT_BOOT, BOOT_FILES, BOOT_NICS, DKMS, FSTAB, ORDERING_CYCLES, BOOT_HOSTNAME, ENCRYPTION_ROOTS, NETWORK}
@@ -41,7 +41,7 @@ class CheckOutcome:
     unread: tuple[Seen[Any], ...] = ()
 
 
-def boot_checks(facts: ClusterFacts, node: NodeFacts) -> Mapping[str, CheckOutcome]:
+def boot_checks(facts: Cluster, node: ClusterNode) -> Mapping[str, CheckOutcome]:
     """Return the outcome of each check by its name. *facts* must hold :data:`READS`."""
     boot, files, name = node[NEXT_BOOT], node[BOOT_FILES], node.name
     config, interfaces, nics = node[NETWORK].files, node[NETWORK].interfaces, node[BOOT_NICS]
@@ -79,7 +79,7 @@ def unread_of(checks: Mapping[str, CheckOutcome]) -> list[Seen[Any]]:
     return list(dict.fromkeys(seen for outcome in checks.values() for seen in outcome.unread))
 
 
-def kernel_of(node: NodeFacts) -> str | None:
+def kernel_of(node: ClusterNode) -> str | None:
     """Return the kernel that the node is expected to boot, or None if that is unknown."""
     boot = node[NEXT_BOOT].or_none
     return loader.next_kernel(boot, node[BOOT_FILES].or_none) if boot else None
@@ -92,16 +92,16 @@ def _check(find: Callable[..., Iterable[Finding]], *sources: Seen[Any]) -> Check
 
 
 def _network_findings(
-    facts: ClusterFacts, node: NodeFacts, files: NetworkFiles, interfaces: tuple[Interface, ...], nics: BootNics
+    facts: Cluster, node: ClusterNode, files: NetworkFiles, interfaces: tuple[Interface, ...], nics: BootNics
 ) -> Iterator[Finding]:
-    peer, hostname = membership(facts).by_name(node.name), node[BOOT_HOSTNAME].or_none
+    peer, hostname = facts.membership.by_name(node.name), node[BOOT_HOSTNAME].or_none
     essential = [address for _, address in peer.addresses] if peer else []
     essential += system.usable_addresses(hostname.in_hosts) if hostname else []
     yield from network.port_findings(node.name, files, interfaces, nics, kernel=kernel_of(node) or "")
     yield from network.address_findings(node.name, files, interfaces, essential)
 
 
-def _changes_kernel(node: NodeFacts) -> bool:
+def _changes_kernel(node: ClusterNode) -> bool:
     """Check that another kernel is installed for the next boot, or is part of the pending upgrade if that was read."""
     boot, upgrade = node[NEXT_BOOT].or_none, node.get(UPGRADE)
     installs = upgrade.value.installs if upgrade and upgrade.or_none else ()

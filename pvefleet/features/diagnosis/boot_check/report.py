@@ -9,7 +9,6 @@ from enum import StrEnum
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.output import SOURCE_UNREAD
 from pvefleet.core.report import ClusterReport
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.next_boot import NEXT_BOOT
@@ -19,8 +18,8 @@ from pvefleet.features.diagnosis.boot_check import checks, system
 from pvefleet.features.diagnosis.boot_check.checks import CheckOutcome
 from pvefleet.features.diagnosis.sources.boot_files import BOOT_FILES
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.unread_sources import timeout_findings
@@ -78,7 +77,7 @@ class BootCheckReport(ClusterReport):
 _RESULTS = {Severity.CRITICAL: BootResult.FAILURE, Severity.WARNING: BootResult.RISK, Severity.INFO: BootResult.NOTE}
 
 
-def boot_check_report(facts: ClusterFacts, names: Sequence[str]) -> BootCheckReport:
+def boot_check_report(facts: Cluster, names: Sequence[str]) -> BootCheckReport:
     """Return the report for the nodes *names*, or for all nodes if none is named."""
     nodes = [node for node in facts.nodes if node.name in names] or list(facts.nodes)
     selected = {node.name for node in nodes}
@@ -92,26 +91,26 @@ def boot_check_report(facts: ClusterFacts, names: Sequence[str]) -> BootCheckRep
         if node.responded:
             findings += [*checks.findings_of(outcomes), *unread_source_findings(node, checks.unread_of(outcomes))]
             findings += unread_guests
-    others = (*unreachable_node_findings(facts, membership(facts)), *timeout_findings(facts, findings))
+    others = (*unreachable_node_findings(facts, facts.membership), *timeout_findings(facts, findings))
     findings += [finding for finding in others if finding.subject in selected]
     fields = common_fields(facts, findings, nodes_read=sum(node.responded for node in nodes), timeouts_reported=True)
     fields["nodes_total"] = len(nodes)
     return BootCheckReport(**fields, nodes=tuple(rows))
 
 
-def _unread_guests(facts: ClusterFacts, node: NodeFacts) -> list[Finding]:
+def _unread_guests(facts: Cluster, node: ClusterNode) -> list[Finding]:
     """Return a finding unless the configuration and HA state of every guest that runs on *node* are known."""
-    running = node[GUESTS].processes.or_none
-    guests = guest_inventory(facts).guests
-    known = {guest.vmid for guest in guests if guest.conf is not None and guest.ha_managed is not None}
+    running = node.guest_processes.or_none
+    guests = facts.guests
+    known = {guest.vmid for guest in guests if guest.conf is not None and not guest.ha_managed.is_unknown}
     if running is not None and known >= running.with_process:
         return []
-    if node.has(GUESTS) and node[GUESTS].processes.kind is ProblemKind.NOT_READ:
-        return list(unread_source_findings(node, (node[GUESTS].processes,)))
+    if node.has(GUESTS) and node.guest_processes.kind is ProblemKind.NOT_READ:
+        return list(unread_source_findings(node, (node.guest_processes,)))
     return [SOURCE_UNREAD.finding(node.name, f"could not determine which guests of {node.name} start at boot")]
 
 
-def _row(node: NodeFacts, outcomes: dict[str, CheckOutcome], unknown: set[str]) -> BootRow:
+def _row(node: ClusterNode, outcomes: dict[str, CheckOutcome], unknown: set[str]) -> BootRow:
     boot, files = node[NEXT_BOOT].or_none, node[BOOT_FILES].or_none
     absent = {"boot-loader"} if files and not files.menus else set()
     absent |= {"kernel", "space"} if absent and boot and not boot.installed else set()

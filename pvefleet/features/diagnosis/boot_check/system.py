@@ -9,7 +9,6 @@ from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import boot as kinds
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.diagnosis.sources.boot_system import (
     BootHostname,
     DkmsModule,
@@ -18,8 +17,8 @@ from pvefleet.features.diagnosis.sources.boot_system import (
     OrderingCycle,
 )
 from pvefleet.features.guests.needs import needs_from_config
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guest_inventory
 
 _OPTIONAL = frozenset({"nofail", "noauto", "_netdev", "x-systemd.automount"})
 """Options with which a missing device does not fail local-fs.target."""
@@ -116,12 +115,12 @@ def encryption_findings(node: str, roots: Sequence[EncryptionRoot]) -> Iterator[
         yield kinds.DATASET_STAYS_LOCKED.finding(node, message, [f"{name}: {why}" for name, why in locked.items()])
 
 
-def guest_findings(facts: ClusterFacts, node: str) -> Iterator[Finding]:
+def guest_findings(facts: Cluster, node: str) -> Iterator[Finding]:
     """Yield a finding for the running guests of *node* that neither onboot nor HA would start."""
     guests = [
         guest
-        for guest in guest_inventory(facts).guests
-        if guest.node == node and guest.state is GuestState.RUNNING and guest.ha_managed is False
+        for guest in facts.guests
+        if guest.node == node and guest.state is GuestState.RUNNING and guest.ha_managed.is_no
         if guest.conf is not None and not needs_from_config(guest.vmid, guest.type, guest.conf, {}).onboot
     ]
     if guests:

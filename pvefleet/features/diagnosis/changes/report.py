@@ -12,7 +12,6 @@ from pvefleet.core.findings.output import SOURCE_UNREAD
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.report import ClusterReport
 from pvefleet.facts.changes.document import NodeChanges
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.changes.differences import node_states
 from pvefleet.features.changes.sources.section import CHANGES
 from pvefleet.features.diagnosis.changes.rows import (
@@ -25,7 +24,8 @@ from pvefleet.features.diagnosis.changes.rows import (
 )
 from pvefleet.features.diagnosis.sources.actions import ACTION_TASKS, UPDATES
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.runs.open_run import latest_held_run, resume_after_fix
@@ -84,7 +84,7 @@ class ChangesReport(ClusterReport):
 
 
 def changes_report(
-    facts: ClusterFacts, names: Sequence[str] = (), *, since: float | None = None, problems: Collection[Finding] = ()
+    facts: Cluster, names: Sequence[str] = (), *, since: float | None = None, problems: Collection[Finding] = ()
 ) -> ChangesReport:
     """Return the report for the nodes *names*, or for all nodes. *problems* are those of the status."""
     states = node_states(facts)
@@ -96,7 +96,7 @@ def changes_report(
     logs = (node[section].or_none for node in facts.responding_nodes for section in (ACTION_TASKS, UPDATES))
     actions = dict.fromkeys(action for log in logs for action in log or ())
     findings = [finding for node in facts.responding_nodes for finding in _unread_findings(node)]
-    findings += unreachable_node_findings(facts, membership(facts))
+    findings += unreachable_node_findings(facts, facts.membership)
     run = latest_held_run(facts)
     return ChangesReport(
         **common_fields(facts, findings),
@@ -117,7 +117,7 @@ def _history_row(node: str, state: NodeChanges) -> HistoryRow:
     return HistoryRow(node, recorded_since, tuple(map(timestamp, state.backups)))
 
 
-def _unread_findings(node: NodeFacts) -> Iterator[Finding]:
+def _unread_findings(node: ClusterNode) -> Iterator[Finding]:
     yield from unread_source_findings(node, [node[section] for section in SECTIONS])
     if (state := node[CHANGES].or_none) and state.unread:
         message = f"changes on {node.name} are unknown for: {', '.join(state.unread)}"

@@ -9,15 +9,14 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.storage import DISK_FULL, ROOT_READ_ONLY
 from pvefleet.core.formatting import size
 from pvefleet.core.storage.operations import is_preallocated
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.usage import LOG_DISK, ROOT_DISK, STATISTICS, Usage
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk, node_storages, on_mount, on_storage
 from pvefleet.features.diagnosis.host_health.thin_pools import storages_with_thin_pool_finding
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS, mount_of
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.write_failures import is_reset_by_full_disk, reset_warning
-from pvefleet.model.replicas.jobs import replication_view
 
 FULL_SHARE = 0.95
 """The used share from which a disk or storage counts as full. The runbook disk-full uses the same limit."""
@@ -31,7 +30,7 @@ _FREE_LOG_SPACE = (
 )
 
 
-def disk_space_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def disk_space_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node with a read-only root disk, and one for each node that lacks space or inodes."""
     for node in facts.responding_nodes:
         yield from _read_only_findings(facts, node)
@@ -44,7 +43,7 @@ def disk_space_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield DISK_FULL.finding(node.name, f"{node.name}: {problems[0]}", [*problems[1:], at_risk.evidence])
 
 
-def log_disk_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def log_disk_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node whose separate file system for /var/log is full."""
     for node in facts.responding_nodes:
         disk = node[LOG_DISK].or_none
@@ -56,12 +55,12 @@ def log_disk_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield DISK_FULL.finding(f"{node.name}:/var/log", message, evidence, fix=_FREE_LOG_SPACE, node=node.name)
 
 
-def storage_usage(facts: ClusterFacts, node: NodeFacts) -> dict[str, Usage]:
+def storage_usage(facts: Cluster, node: ClusterNode) -> dict[str, Usage]:
     """Return the usage of a node's active storages: from ``pvesm status`` if it was read, otherwise from pvestatd."""
-    if node[ROOM].storages.is_read:
-        rows = node[ROOM].storages.value
+    if node.storage_states.is_read:
+        rows = node.storage_states.value
         return {row.name: Usage(row.total * 1024, (row.total - row.available) * 1024) for row in rows if row.total}
-    seen, configured = node.get(STATISTICS), replication_view(facts).storages.or_none
+    seen, configured = node.get(STATISTICS), facts.storages.or_none
     published = seen.value.storages if seen and seen.or_none else {}
     # pmxcfs keeps the last value of a storage for some minutes after it was removed or disabled.
     return {
@@ -71,15 +70,15 @@ def storage_usage(facts: ClusterFacts, node: NodeFacts) -> dict[str, Usage]:
     }
 
 
-def _preallocated_storages(facts: ClusterFacts, node: NodeFacts) -> set[str]:
+def _preallocated_storages(facts: Cluster, node: ClusterNode) -> set[str]:
     """Return the thick LVM storages, on which no guest can run out of space. Only ``cluster.check`` reports them."""
-    if node[ROOM].storages.is_read:
+    if node.storage_states.is_read:
         return set()
     storages = node_storages(facts, node)
     return {storage.id for storage in storages if is_preallocated(storage)}
 
 
-def _root_problems(node: NodeFacts) -> Iterator[str]:
+def _root_problems(node: ClusterNode) -> Iterator[str]:
     seen = node.get(ROOT_DISK)
     disk = seen.or_none if seen else None
     if disk is None:
@@ -94,7 +93,7 @@ def _root_problems(node: NodeFacts) -> Iterator[str]:
         yield f"the root disk has {left} free inodes ({disk.inodes.share:.0%} used)"
 
 
-def _read_only_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+def _read_only_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
     seen = node.get(MOUNTS)
     root = mount_of("/", seen.or_else(())) if seen else None
     if root is not None and (options := root.options & _READ_ONLY_OPTIONS):

@@ -18,13 +18,14 @@ from pvefleet.core.findings.disks import (
 )
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.formatting import count, listed
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.storage.zfs_pools import DEGRADED, POOL_STATES
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
 from pvefleet.features.diagnosis.host_health.raid_arrays import faulty_md_arrays
 from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.features.diagnosis.sources.disks import DISKS, Disk, Smart
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 _HEALTHY = frozenset({"running", "live"})
 """The kernel's state of a working SCSI disk, and of a working NVMe controller."""
@@ -60,7 +61,7 @@ _NVME_PATH_FIX = (
 )
 
 
-def disk_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def disk_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each disk that is not running, hangs or reports a fault, and list the unchecked disks."""
     for node in facts.responding_nodes:
         disks = node[DISKS].or_else(())
@@ -79,7 +80,7 @@ def disk_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield from _unchecked_findings(node, disks)
 
 
-def _state_findings(facts: ClusterFacts, node: NodeFacts, disk: Disk) -> Iterator[Finding]:
+def _state_findings(facts: Cluster, node: ClusterNode, disk: Disk) -> Iterator[Finding]:
     states = " and ".join(dict.fromkeys(disk.states))
     if not _TEMPORARY.isdisjoint(disk.states):
         yield _disk_finding(facts, node, disk, DISK_UNRESPONSIVE, f"does not respond: its state is {states}")
@@ -88,7 +89,7 @@ def _state_findings(facts: ClusterFacts, node: NodeFacts, disk: Disk) -> Iterato
         yield _disk_finding(facts, node, disk, DISK_OFFLINE, fault)
 
 
-def _nvme_path_findings(facts: ClusterFacts, node: NodeFacts, disks: tuple[Disk, ...]) -> Iterator[Finding]:
+def _nvme_path_findings(facts: Cluster, node: ClusterNode, disks: tuple[Disk, ...]) -> Iterator[Finding]:
     """Yield one finding for all namespaces that have lost some of their controllers."""
     degraded = [disk for disk in disks if _HEALTHY.intersection(disk.states) and not _HEALTHY.issuperset(disk.states)]
     if degraded:
@@ -99,7 +100,7 @@ def _nvme_path_findings(facts: ClusterFacts, node: NodeFacts, disks: tuple[Disk,
         yield PATH_LOST.finding(node.name, message, evidence, fix=_NVME_PATH_FIX, affected=risk.vmids)
 
 
-def _unchecked_findings(node: NodeFacts, disks: tuple[Disk, ...]) -> Iterator[Finding]:
+def _unchecked_findings(node: ClusterNode, disks: tuple[Disk, ...]) -> Iterator[Finding]:
     reasons = {disk.name: reason for disk in disks if (reason := _why_unchecked(disk))}
     if reasons:
         evidence = [
@@ -117,7 +118,7 @@ def _why_unchecked(disk: Disk) -> str:
     return _SKIP_REASONS.get(disk.skipped, disk.skipped)
 
 
-def _smart_findings(facts: ClusterFacts, node: NodeFacts, disk: Disk, smart: Smart) -> Iterator[Finding]:
+def _smart_findings(facts: Cluster, node: ClusterNode, disk: Disk, smart: Smart) -> Iterator[Finding]:
     pending = [count(smart.pending_sectors, "unreadable sector")] if smart.pending_sectors else []
     damage = _damage(smart)
     if smart.passed is False or smart.critical_warning:
@@ -155,7 +156,7 @@ def _damage(smart: Smart) -> list[str]:
 
 
 def _disk_finding(
-    facts: ClusterFacts, node: NodeFacts, disk: Disk, kind: Kind, fault: str, *evidence: str, fix: Fix = ()
+    facts: Cluster, node: ClusterNode, disk: Disk, kind: Kind, fault: str, *evidence: str, fix: Fix = ()
 ) -> Finding:
     risk, device = guests_at_risk.on_block_device(facts, node, disk.name), _block_device(node, disk)
     # The serial number is on the disk's label, whereas its name can change at the next boot.
@@ -165,12 +166,12 @@ def _disk_finding(
     return kind.finding(node.name, message, lines, fix=fix, affected=risk.vmids, device=f"/dev/{disk.name}")
 
 
-def _block_device(node: NodeFacts, disk: Disk) -> BlockDevice | None:
+def _block_device(node: ClusterNode, disk: Disk) -> BlockDevice | None:
     seen = node.get(BLOCK_DEVICES)
     return next((device for device in (seen.or_else(()) if seen else ()) if device.name == disk.name), None)
 
 
-def _is_reported_as_member(node: NodeFacts, disk: Disk) -> bool:
+def _is_reported_as_member(node: ClusterNode, disk: Disk) -> bool:
     """Check that the disk belongs to a degraded pool or array, which keeps running and has its own finding."""
     device, pools = _block_device(node, disk), node.get(POOL_STATES)
     states = pools[0].or_else({}) if pools else {}

@@ -18,8 +18,8 @@ from pvefleet.core.findings.network import (
     STOPPED_FIREWALL_WOULD_BLOCK,
 )
 from pvefleet.core.formatting import listed, span
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.host.firewall import FIREWALL, Firewall
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.address_ranges import Addresses, all_addresses_like
 from pvefleet.model.network.corosync_firewall import LinkFilter, link_filters
 from pvefleet.model.network.firewall_rules import WEB_PORT, Access, RuleSet, Traffic
@@ -45,7 +45,7 @@ class _Blocked:
     reasons: tuple[str, ...]
 
 
-def firewall_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def firewall_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings about the firewall of each node."""
     nodes = [
         (network, firewall)

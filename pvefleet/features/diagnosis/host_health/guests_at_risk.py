@@ -13,15 +13,14 @@ from dataclasses import dataclass
 from parsers.storage_cfg import Storage
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import directory_of, is_local_zfs, type_of
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS, Mount, is_below, mount_of
 from pvefleet.features.guests.storages import storages_of
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.volumes import first_volume, is_volume
 
 SECTIONS = (REPLICATION, GUEST_CONFIGS, MOUNTS, BLOCK_DEVICES)
@@ -62,12 +61,12 @@ class AtRisk:
 _UNKNOWN = AtRisk(is_complete=False)
 
 
-def on_storage(facts: ClusterFacts, node: NodeFacts, *names: str) -> AtRisk:
+def on_storage(facts: Cluster, node: ClusterNode, *names: str) -> AtRisk:
     """Return the guests of *node* with a disk on one of the named storages."""
     return AtRisk(tuple(sorted(names))) | _guests(facts, node, names, lambda _path: False)
 
 
-def on_pool(facts: ClusterFacts, node: NodeFacts, pool: str) -> AtRisk:
+def on_pool(facts: Cluster, node: ClusterNode, pool: str) -> AtRisk:
     """Return what depends on a ZFS pool: its storages, and the directories and bind mounts in its datasets."""
     names = [
         storage.id
@@ -78,7 +77,7 @@ def on_pool(facts: ClusterFacts, node: NodeFacts, pool: str) -> AtRisk:
     return in_pool | _guests(facts, node, names, lambda path: is_below(path, f"/dev/zvol/{pool}"))
 
 
-def on_volume_group(facts: ClusterFacts, node: NodeFacts, group: str, *, thin_pool: str = "") -> AtRisk:
+def on_volume_group(facts: Cluster, node: ClusterNode, group: str, *, thin_pool: str = "") -> AtRisk:
     """Return what depends on an LVM volume group, or only on the storages of its *thin_pool*."""
     names = [
         storage.id
@@ -94,12 +93,12 @@ def on_volume_group(facts: ClusterFacts, node: NodeFacts, group: str, *, thin_po
     return _on_mounts(facts, node, lambda mount: is_in_group(mount.device)) | _guests(facts, node, names, is_in_group)
 
 
-def on_mount(facts: ClusterFacts, node: NodeFacts, directory: str) -> AtRisk:
+def on_mount(facts: Cluster, node: ClusterNode, directory: str) -> AtRisk:
     """Return what depends on the file system that is mounted at *directory*: storages and bind mounts."""
     return _on_mounts(facts, node, lambda mount: mount.directory == directory, Mount(directory, "", "", frozenset()))
 
 
-def on_block_device(facts: ClusterFacts, node: NodeFacts, device: str) -> AtRisk:
+def on_block_device(facts: Cluster, node: ClusterNode, device: str) -> AtRisk:
     """Return what depends on a block device, such as ``sda``, ``/dev/md0``, ``nvme0`` or ``/dev/mapper/mpatha``.
 
     This follows the device to its pools, volume groups and mounts, and finds guests to which it is passed through.
@@ -121,13 +120,13 @@ def on_block_device(facts: ClusterFacts, node: NodeFacts, device: str) -> AtRisk
     return result
 
 
-def container_on(facts: ClusterFacts, node: NodeFacts, device: str) -> tuple[int, str] | None:
+def container_on(facts: Cluster, node: ClusterNode, device: str) -> tuple[int, str] | None:
     """Return the VMID of the container whose logical volume is *device*, with the option, such as ``rootfs``."""
     users = _users_of(facts, node, _storage_volumes(facts, node, _stack_on(node, device)))
     return next(((vmid, key) for vmid, key in users if key == "rootfs" or key.startswith("mp")), None)
 
 
-def _stack_on(node: NodeFacts, device: str) -> list[BlockDevice]:
+def _stack_on(node: ClusterNode, device: str) -> list[BlockDevice]:
     """Return *device* and every device that is built on it."""
     name = device.rpartition("/")[2]
     seen = node.get(BLOCK_DEVICES)
@@ -144,7 +143,7 @@ def _is_single_volume(stack: Sequence[BlockDevice]) -> bool:
     return is_one and stack[0].type == "lvm" and not stack[0].name.endswith(("_tdata", "_tmeta", "-tpool"))
 
 
-def _storage_volumes(facts: ClusterFacts, node: NodeFacts, stack: Sequence[BlockDevice]) -> set[tuple[str, str]]:
+def _storage_volumes(facts: Cluster, node: ClusterNode, stack: Sequence[BlockDevice]) -> set[tuple[str, str]]:
     """Return the storages and names under which the single logical volume in *stack* can be a guest's disk."""
     match = _MAPPER_NAME.match(stack[0].name) if _is_single_volume(stack) else None
     name = stack[0].name[match.end() :].replace("--", "-") if match else ""
@@ -154,22 +153,22 @@ def _storage_volumes(facts: ClusterFacts, node: NodeFacts, stack: Sequence[Block
     return {(storage.id, name) for storage in node_storages(facts, node) if storage.get("vgname") == group}
 
 
-def _users_of(facts: ClusterFacts, node: NodeFacts, volumes: Collection[tuple[str, str]]) -> Iterator[tuple[int, str]]:
+def _users_of(facts: Cluster, node: ClusterNode, volumes: Collection[tuple[str, str]]) -> Iterator[tuple[int, str]]:
     """Yield the VMID and the option of each disk of the node's guests that is one of *volumes*."""
-    configs, wanted = replication_view(facts).configs, {f"{storage}:{name}" for storage, name in volumes}
+    configs, wanted = facts.replication.configs, {f"{storage}:{name}" for storage, name in volumes}
     for vmid, used in _disks_by_node(facts).get(node.name, []) if wanted else ():
         for key, value in configs[vmid].options if used else ():
             if is_volume(key) and first_volume(value) in wanted:
                 yield vmid, key
 
 
-def node_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
+def node_storages(facts: Cluster, node: ClusterNode) -> list[Storage]:
     """Return the storages that are configured for *node*. Guests keep using a storage after it is disabled."""
-    storages = replication_view(facts).storages.or_else({})
+    storages = facts.storages.or_else({})
     return [storage for storage in storages.values() if not storage.nodes or node.pve_name in storage.nodes]
 
 
-def _on_mounts(facts: ClusterFacts, node: NodeFacts, is_affected: Callable[[Mount], bool], *assumed: Mount) -> AtRisk:
+def _on_mounts(facts: Cluster, node: ClusterNode, is_affected: Callable[[Mount], bool], *assumed: Mount) -> AtRisk:
     """Return what depends on the mounts that *is_affected* selects. *assumed* mounts count even if not listed."""
     seen = node.get(MOUNTS)
     table = seen.or_else(()) if seen else ()
@@ -189,9 +188,9 @@ def _on_mounts(facts: ClusterFacts, node: NodeFacts, is_affected: Callable[[Moun
     return _guests(facts, node, names, is_inside)
 
 
-def _guests(facts: ClusterFacts, node: NodeFacts, storages: Collection[str], has_path: Callable[[str], bool]) -> AtRisk:
+def _guests(facts: Cluster, node: ClusterNode, storages: Collection[str], has_path: Callable[[str], bool]) -> AtRisk:
     """Return the guests of *node* with a disk on one of *storages*, or with a host path that *has_path* selects."""
-    view = replication_view(facts)
+    view = facts.replication
     disks = _disks_by_node(facts).get(node.name, [])
     vmids = [
         vmid
@@ -211,9 +210,9 @@ class _Disks:
 
 
 @cached_per_facts
-def _disks_by_node(facts: ClusterFacts) -> dict[str, list[tuple[int, _Disks | None]]]:
+def _disks_by_node(facts: Cluster) -> dict[str, list[tuple[int, _Disks | None]]]:
     """Return each node's guests, sorted, with their disks; None if a guest's configuration was not read."""
-    view = replication_view(facts)
+    view = facts.replication
     found: dict[str, list[tuple[int, _Disks | None]]] = {}
     for vmid, (owner, _) in sorted(view.guests.or_else({}).items()):
         conf = view.configs.get(vmid)
@@ -244,16 +243,16 @@ def _is_path_of(device: BlockDevice, path: str) -> bool:
     return path in (f"/dev/{device.kernel_name}", f"/dev/mapper/{device.name}")
 
 
-def running_guests(node: NodeFacts) -> AtRisk:
+def running_guests(node: ClusterNode) -> AtRisk:
     """Return the guests that run on *node*."""
-    processes = node[GUESTS].processes.or_none
+    processes = node.guest_processes.or_none
     return AtRisk(vmids=tuple(sorted(processes.with_process))) if processes else AtRisk(is_complete=False)
 
 
-def guest_label(facts: ClusterFacts, vmid: int) -> str:
+def guest_label(facts: Cluster, vmid: int) -> str:
     """Return ``VM 100 (web)`` or ``CT 101``, wherever the guest is now; ``guest 100`` if no node lists it."""
     for node in facts.responding_nodes:
-        here = node[GUESTS].listed.or_none
+        here = node.local_guests.or_none
         for kind, guests in (("VM", here.vms), ("CT", here.containers)) if here else ():
             if guest := next((guest for guest in guests if guest.vmid == vmid), None):
                 return f"{kind} {vmid}" + (f" ({guest.name})" if guest.name else "")

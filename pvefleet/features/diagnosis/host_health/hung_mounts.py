@@ -16,8 +16,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.core.storage.types import directory_of, type_of
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.room import ROOM, STORAGE_ERRORS, STORAGE_STATES
 from pvefleet.facts.host.usage import STATISTICS
 from pvefleet.facts.observation import Seen
@@ -30,7 +28,8 @@ from pvefleet.features.diagnosis.host_health.guests_at_risk import (
 )
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS, Mount
 from pvefleet.model.advice.advice_facts import with_advice_facts
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 _MISSED_UPDATES_SECONDS = 30
 """pvestatd queries all storages every 10 s, and publishes nothing while one of them blocks."""
@@ -43,7 +42,7 @@ _REPAIR_SERVER = (
 """The runbook storage-hangs does not apply to a directory storage on a share that the operator has mounted."""
 
 
-def hung_mount_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def hung_mount_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield one finding for each storage whose mount does not respond, and one for each node with other such mounts."""
     for name, mounts in hung_storages(facts).items():
         yield _storage_finding(facts, name, mounts)
@@ -59,7 +58,7 @@ def hung_mount_findings(facts: ClusterFacts) -> Iterator[Finding]:
             )
 
 
-def hung_storages(facts: ClusterFacts) -> dict[str, dict[str, Mount]]:
+def hung_storages(facts: Cluster) -> dict[str, dict[str, Mount]]:
     """Return the mount that does not respond, by storage and node."""
     found: dict[str, dict[str, Mount]] = {}
     for node in facts.responding_nodes:
@@ -69,7 +68,7 @@ def hung_storages(facts: ClusterFacts) -> dict[str, dict[str, Mount]]:
     return found
 
 
-def suspected_storages(facts: ClusterFacts) -> dict[str, list[str]]:
+def suspected_storages(facts: Cluster) -> dict[str, list[str]]:
     """Return the network storages that may be blocking ``pvesm status``, with the nodes on which it timed out."""
     found: dict[str, list[str]] = {}
     for node in facts.responding_nodes:
@@ -85,14 +84,14 @@ def suspected_storages(facts: ClusterFacts) -> dict[str, list[str]]:
     return found
 
 
-def suspected_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def suspected_storage_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each of the :func:`suspected_storages`."""
     for name, nodes in suspected_storages(facts).items():
         message = f"storage {name} may be hanging: pvesm status timed out on {listed(nodes)}"
         yield STORAGE_MAY_HANG.finding(name, message)
 
 
-def offline_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def offline_storage_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield one finding for each storage that is offline on any node, unless its hung mount has a finding."""
     offline: dict[str, list[str]] = {}
     hung = hung_storages(facts)
@@ -107,7 +106,7 @@ def offline_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield _offline_finding(with_advice_facts(facts), name, nodes, others)
 
 
-def _offline_finding(facts: ClusterFacts, name: str, nodes: Sequence[str], also_offline: Sequence[str]) -> Finding:
+def _offline_finding(facts: Cluster, name: str, nodes: Sequence[str], also_offline: Sequence[str]) -> Finding:
     """Quote the error of ``pvesm status``. An error that names no storage is quoted only if there is no choice."""
     node = facts.node(nodes[0])
     lines = node.get(STORAGE_ERRORS) or ()
@@ -122,13 +121,13 @@ def _offline_finding(facts: ClusterFacts, name: str, nodes: Sequence[str], also_
     return replace(STORAGE_NOT_ONLINE.finding(name, message, evidence, node=node.name), failure=failure)
 
 
-def has_blocked_storage(node: NodeFacts) -> bool:
+def has_blocked_storage(node: ClusterNode) -> bool:
     """Check that a mount of *node* does not respond, or that ``pvesm status`` hangs there."""
     status = _storage_states(node)
     return bool(_hung_mounts(node)) or (status is not None and is_hanging(node, status))
 
 
-def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
+def needs_storage_query(facts: Cluster, node: ClusterNode) -> bool:
     """Check that the cheap sources suggest a storage fault that only ``pvesm status`` can confirm.
 
     pvestatd mounts each enabled network storage and publishes its usage, unless that storage is offline or any storage
@@ -146,43 +145,43 @@ def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
     return is_silent or any(storage.id not in seen.value.storages for storage in storages)
 
 
-def _storage_states(node: NodeFacts) -> Seen[tuple[StorageStatus, ...]] | None:
-    return node[ROOM].storages if node.has(ROOM) else node.get(STORAGE_STATES)
+def _storage_states(node: ClusterNode) -> Seen[tuple[StorageStatus, ...]] | None:
+    return node.storage_states if node.has(ROOM) else node.get(STORAGE_STATES)
 
 
-def _remote_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
+def _remote_storages(facts: Cluster, node: ClusterNode) -> list[Storage]:
     storages = node_storages(facts, node)
     return [storage for storage in storages if type_of(storage).is_share and not storage.disabled]
 
 
-def _storage_finding(facts: ClusterFacts, name: str, mounts: Mapping[str, Mount]) -> Finding:
+def _storage_finding(facts: Cluster, name: str, mounts: Mapping[str, Mount]) -> Finding:
     at_risk, is_in_use = AtRisk(), False
     for node in (node for node in facts.responding_nodes if node.name in mounts):
         mount = mounts[node.name]
         is_whole_mount = _storages_on(facts, node, mount) == (name,)
         on_node = on_mount(facts, node, mount.directory) if is_whole_mount else on_storage(facts, node, name)
-        running = node[GUESTS].processes.or_none
+        running = node.guest_processes.or_none
         is_in_use |= running is not None and not running.with_process.isdisjoint(on_node.vmids)
         at_risk |= AtRisk((), on_node.vmids, on_node.is_complete)
     nodes_by_state: dict[str, list[str]] = {}
     for node_name, mount in mounts.items():
         nodes_by_state.setdefault(_describe(mount), []).append(node_name)
     evidence = [*(f"{listed(nodes)}: {state}" for state, nodes in nodes_by_state.items()), at_risk.evidence]
-    storage = replication_view(facts).storages.or_else({}).get(name)
+    storage = facts.storages.or_else({}).get(name)
     fix = GUESTS_ON_HUNG_STORAGE.fix if storage is None or type_of(storage).is_mounted else _REPAIR_SERVER
     kind = GUESTS_ON_HUNG_STORAGE if is_in_use else STORAGE_NOT_ONLINE
     message = f"storage {name} does not respond on {listed(list(mounts))}"
     return kind.finding(name, message, evidence, fix=fix, affected=at_risk.vmids, node=next(iter(mounts)))
 
 
-def _hung_mounts(node: NodeFacts) -> list[Mount]:
+def _hung_mounts(node: ClusterNode) -> list[Mount]:
     seen = node.get(MOUNTS)
     return [mount for mount in (seen.or_else(()) if seen else ()) if mount.hangs or mount.error]
 
 
-def _storages_on(facts: ClusterFacts, node: NodeFacts, mount: Mount) -> tuple[str, ...]:
+def _storages_on(facts: Cluster, node: ClusterNode, mount: Mount) -> tuple[str, ...]:
     """Return the storages on a mount. Without storage.cfg, Proxmox VE's default mount point gives the name."""
-    if not replication_view(facts).storages.is_read and mount.directory.startswith(_MOUNT_ROOT):
+    if not facts.storages.is_read and mount.directory.startswith(_MOUNT_ROOT):
         return (mount.directory.removeprefix(_MOUNT_ROOT).partition("/")[0],)
     return on_mount(facts, node, mount.directory).storages
 

@@ -14,8 +14,6 @@ from pvefleet.core.findings import kernel
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed, span
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import NETWORK
 from pvefleet.features.diagnosis.host_health.guests_at_risk import (
     AtRisk,
@@ -27,7 +25,8 @@ from pvefleet.features.diagnosis.host_health.guests_at_risk import (
 from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES
 from pvefleet.features.diagnosis.sources.kernel_log import KERNEL_LOG, MAX_MESSAGES, MAX_REPEATS, KernelEvent
 from pvefleet.features.diagnosis.sources.kernel_messages import Fault
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 Events = Sequence[KernelEvent]
 """Newest first."""
@@ -63,7 +62,7 @@ _FIX_TSO = (
 )
 
 
-def kernel_log_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def kernel_log_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield one finding per node and kind of fault, and one for each container that reached its memory limit."""
     for node in facts.responding_nodes:
         log = node[KERNEL_LOG].or_none
@@ -84,8 +83,8 @@ def kernel_log_findings(facts: ClusterFacts) -> Iterator[Finding]:
 class _RecentFaults:
     """The faults of one node in the last 24 hours."""
 
-    facts: ClusterFacts
-    node: NodeFacts
+    facts: Cluster
+    node: ClusterNode
     events: Events
 
     def of(self, *types: Fault) -> list[KernelEvent]:
@@ -135,7 +134,7 @@ def _oom_findings(recent: _RecentFaults) -> Iterator[Finding]:
     if not (kills := recent.of(Fault.OOM_KILL)):
         return
     facts, node = recent.facts, recent.node
-    here = node[GUESTS].listed.or_none
+    here = node.local_guests.or_none
     guests = (*here.vms, *here.containers) if here else ()
     stopped = [guest.vmid for guest in guests if guest.status == "stopped" and guest.vmid in _vmids(kills)]
     victims = listed(list(dict.fromkeys(_victim(facts, kill) for kill in kills)))
@@ -146,7 +145,7 @@ def _oom_findings(recent: _RecentFaults) -> Iterator[Finding]:
     yield recent.finding(kernel.OUT_OF_MEMORY, message, kills, at_risk, more, fix, vmids=vmids)
 
 
-def _victim(facts: ClusterFacts, kill: KernelEvent) -> str:
+def _victim(facts: Cluster, kill: KernelEvent) -> str:
     fault = kill.fault
     if fault.vmid is None:
         return f"process {fault.name}"
@@ -235,12 +234,12 @@ def _is_controller(name: str) -> bool:
     return name.startswith(_CONTROLLERS)
 
 
-def _blocked_process(facts: ClusterFacts, event: KernelEvent) -> str:
+def _blocked_process(facts: Cluster, event: KernelEvent) -> str:
     fault = event.fault
     return fault.name if fault.vmid is None else f"{fault.name} of {guest_label(facts, fault.vmid)}"
 
 
-def _built_on(node: NodeFacts, names: Sequence[str]) -> set[str]:
+def _built_on(node: ClusterNode, names: Sequence[str]) -> set[str]:
     """Return the devices whose errors follow from those of the named devices: partitions, volumes and namespaces."""
     seen = node.get(BLOCK_DEVICES)
     namespaces = {name for name in names if name.startswith("nvme") and name.rpartition("n")[0] in names}
@@ -250,7 +249,7 @@ def _built_on(node: NodeFacts, names: Sequence[str]) -> set[str]:
     return namespaces | {part.kernel_name for child in children for part in child.with_descendants()}
 
 
-def _serial_numbers(node: NodeFacts, names: Sequence[str]) -> Iterator[str]:
+def _serial_numbers(node: ClusterNode, names: Sequence[str]) -> Iterator[str]:
     seen = node.get(BLOCK_DEVICES)
     for disk in seen.or_else(()) if seen else ():
         if disk.identifiers and {disk.kernel_name, disk.kernel_name.rpartition("n")[0]} & {*names[:_MAX_QUOTES]}:
@@ -287,7 +286,7 @@ def _nic_findings(recent: _RecentFaults) -> Iterator[Finding]:
         yield recent.finding(kernel.NIC_HANGS, message, hangs, at_risk, fix=fix, nic=nics[0])
 
 
-def _guests_behind(facts: ClusterFacts, node: NodeFacts, nics: Sequence[str]) -> AtRisk:
+def _guests_behind(facts: Cluster, node: ClusterNode, nics: Sequence[str]) -> AtRisk:
     """Return the running guests on a bridge that is connected to one of *nics*, directly or by a bond or VLAN."""
     network, running = node.get(NETWORK), running_guests(node)
     interfaces = network.interfaces.or_none if network else None
@@ -298,7 +297,7 @@ def _guests_behind(facts: ClusterFacts, node: NodeFacts, nics: Sequence[str]) ->
         size = len(connected)
         connected |= {link.master for link in interfaces if link.name in connected and link.master}
         connected |= {link.name for link in interfaces if link.kind == "vlan" and link.parent in connected}
-    bridges, configs = {f"bridge={name}" for name in connected}, replication_view(facts).configs
+    bridges, configs = {f"bridge={name}" for name in connected}, facts.replication.configs
     vmids = [
         vmid
         for vmid in running.vmids
@@ -310,7 +309,7 @@ def _guests_behind(facts: ClusterFacts, node: NodeFacts, nics: Sequence[str]) ->
     return AtRisk(vmids=tuple(vmids), is_complete=is_complete)
 
 
-def _older_findings(node: NodeFacts, events: Events) -> Iterator[Finding]:
+def _older_findings(node: ClusterNode, events: Events) -> Iterator[Finding]:
     if events:
         message = f"the kernel on {node.name} logged faults since the boot, the last one {span(events[0].age)} ago"
         yield kernel.OLDER_KERNEL_FAULTS.finding(node.name, message, _quotes(events))

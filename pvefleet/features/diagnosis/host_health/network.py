@@ -13,18 +13,17 @@ from pvefleet.core.findings.network import (
     PORT_NOT_WORKING,
 )
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import NETWORK, PENDING_FILE, NetworkConfig
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.interfaces import NodeNetwork, PortFault, PortState, node_network, running_guests
 from pvefleet.model.network.isolation import isolated_nodes
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.replicas.volumes import split_properties
 
 
-def network_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def network_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings about each node's network. Each faulty port appears in one finding only."""
     for node in facts.responding_nodes:
         yield from unread_source_findings(node, (node[NETWORK].interfaces, node[NETWORK].files))
@@ -36,7 +35,7 @@ def network_findings(facts: ClusterFacts) -> Iterator[Finding]:
 class _NodeChecks:
     """The checks of one node, which remember the addresses and faults that are already reported."""
 
-    def __init__(self, facts: ClusterFacts, network: NodeNetwork) -> None:
+    def __init__(self, facts: Cluster, network: NodeNetwork) -> None:
         self.facts, self.network, self.name = facts, network, network.node.name
         self.active = network.config.stack(*network.config.auto)
         isolation = isolated_nodes(facts).get(self.name)
@@ -125,19 +124,19 @@ class _NodeChecks:
         return [name, *(upper for upper in self.active if name in self.network.config.stack(upper)[1:])]
 
     def _are_guests_known(self) -> bool:
-        node = self.network.node
-        return node[GUESTS].processes.is_read and bool(node[GUEST_CONFIGS].files.or_none)
+        node = self.facts.node(self.name)
+        return node.guest_processes.is_read and bool(node[GUEST_CONFIGS].files.or_none)
 
     def _guests_on(self, bridges: Sequence[str]) -> list[int]:
-        return _guests_on(self.facts, self.network.node, bridges)
+        return _guests_on(self.facts, self.facts.node(self.name), bridges)
 
 
-def _guests_on(facts: ClusterFacts, node: NodeFacts, bridges: Sequence[str]) -> list[int]:
+def _guests_on(facts: Cluster, node: ClusterNode, bridges: Sequence[str]) -> list[int]:
     """Return the running guests of *node* that have a network device on one of *bridges*."""
     running = set(running_guests(node))
     return [
         guest.vmid
-        for guest in (guest_inventory(facts).guests if running and bridges and node.has(GUEST_CONFIGS) else ())
+        for guest in (facts.guests if running and bridges and node.has(GUEST_CONFIGS) else ())
         if guest.vmid in running
         and guest.conf
         and any(
@@ -151,7 +150,7 @@ def _guest_lines(guests: Sequence[int]) -> list[str]:
     return [f"guests at risk: {listed(guests)}"] if guests else []
 
 
-def _pending_change_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+def _pending_change_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
     files = node[NETWORK].files.or_none
     if files is None or files.pending is None:
         return

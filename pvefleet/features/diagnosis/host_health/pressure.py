@@ -9,9 +9,10 @@ from operator import or_
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kernel import CONTAINER_MEMORY_PRESSURE, IO_PRESSURE, MEMORY_PRESSURE
 from pvefleet.core.formatting import listed, size
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.diagnosis.host_health.guests_at_risk import guest_label, on_block_device, running_guests
 from pvefleet.features.diagnosis.sources.pressure import HIGH_IO_PERCENT, PRESSURE, DiskLoad, Pressure, Stalled
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 _HIGH_MEMORY_PERCENT = 10
 _MIN_AVAILABLE_SHARE = 0.1
@@ -19,14 +20,14 @@ _BUSY_PERCENT, _SLOW_MS = 90, 20
 _MAX_DISKS = 3
 
 
-def pressure_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def pressure_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings about pressure. Swapping also saturates disks, so a lack of memory is reported alone."""
     for node in facts.responding_nodes:
         if pressure := node[PRESSURE].or_none:
             yield from list(_memory_findings(facts, node, pressure)) or _io_findings(facts, node, pressure)
 
 
-def _memory_findings(facts: ClusterFacts, node: NodeFacts, pressure: Pressure) -> Iterator[Finding]:
+def _memory_findings(facts: Cluster, node: ClusterNode, pressure: Pressure) -> Iterator[Finding]:
     """A container that thrashes at its own limit also raises the node's pressure, although the node has memory."""
     stalled = {vmid: stall for vmid, stall in pressure.containers.items() if stall.sustained >= _HIGH_MEMORY_PERCENT}
     available = f"available memory on {node.name}: {size(pressure.available_bytes)} of {size(pressure.total_bytes)}"
@@ -41,7 +42,7 @@ def _memory_findings(facts: ClusterFacts, node: NodeFacts, pressure: Pressure) -
         yield MEMORY_PRESSURE.finding(node.name, message, evidence, affected=at_risk.vmids)
 
 
-def _io_findings(facts: ClusterFacts, node: NodeFacts, pressure: Pressure) -> Iterator[Finding]:
+def _io_findings(facts: Cluster, node: ClusterNode, pressure: Pressure) -> Iterator[Finding]:
     """Pressure alone is no fault: the kernel can count idle threads that wait on io_uring as waiting for I/O."""
     saturated = [
         disk

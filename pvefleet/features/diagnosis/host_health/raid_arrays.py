@@ -9,10 +9,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.disks import RAID_DEGRADED, RAID_FAILED
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.raid_arrays import ACTIVE, INACTIVE, RAID_ARRAYS, RaidArray
 from pvefleet.features.diagnosis.host_health import guests_at_risk
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 _TOLERATED_LOSSES = {"raid0": 0, "raid4": 1, "raid5": 1, "raid6": 2}
 """A mirror needs one member. Whether RAID 10 survives depends on which members are lost, so its state decides."""
@@ -29,7 +30,7 @@ _LIST_VOLUMES = native_step(
 _REPAIR_VOLUME = manual_step("Replace the failed disk, and repair the volume with lvconvert --repair")
 
 
-def raid_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def raid_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each array that is not active and complete, or has a failed member."""
     for node in facts.responding_nodes:
         for array in faulty_md_arrays(node):
@@ -41,7 +42,7 @@ def raid_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield _finding(facts, node, array, "LVM RAID volume", (first, _LIST_VOLUMES))
 
 
-def faulty_md_arrays(node: NodeFacts) -> list[RaidArray]:
+def faulty_md_arrays(node: ClusterNode) -> list[RaidArray]:
     """Return the md arrays that have a finding. A guest's array that the node has assembled from its disks has none."""
     return [
         array
@@ -61,7 +62,7 @@ def _has_failed(array: RaidArray) -> bool:
     return array.wanted - array.working > _TOLERATED_LOSSES.get(array.level, max(array.wanted - 1, 0))
 
 
-def _finding(facts: ClusterFacts, node: NodeFacts, array: RaidArray, noun: str, fix: Fix) -> Finding:
+def _finding(facts: Cluster, node: ClusterNode, array: RaidArray, noun: str, fix: Fix) -> Finding:
     risk, (kind, fault) = guests_at_risk.on_block_device(facts, node, array.name), _fault(array)
     cause = f"{listed(array.failed)} failed" if array.failed else f"it has only {listed(array.members) or 'metadata'}"
     if array.recovery and kind == RAID_DEGRADED:

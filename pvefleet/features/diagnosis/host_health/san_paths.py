@@ -10,13 +10,14 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.disks import ALL_PATHS_LOST, ISCSI_SESSION_DOWN, PATH_LOST
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import uses_kernel_initiator
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.storage.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES, IscsiSession, MultipathDevice
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 
-def path_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def path_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings about each node's paths. A lost session below a multipath device counts as a lost path."""
     for node in facts.responding_nodes:
         mapped = node[MAPPED_DEVICES].or_none
@@ -33,7 +34,7 @@ def path_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _multipath_findings(
-    facts: ClusterFacts, node: NodeFacts, devices: Sequence[MultipathDevice], down: Sequence[IscsiSession]
+    facts: Cluster, node: ClusterNode, devices: Sequence[MultipathDevice], down: Sequence[IscsiSession]
 ) -> Iterator[Finding]:
     """Yield at most one finding of each kind, because one cable takes a path from every LUN."""
     unreachable = {disk for session in down for disk in session.disks}
@@ -55,7 +56,7 @@ def _multipath_findings(
         yield kind.finding(node.name, message, evidence, affected=risk.vmids)
 
 
-def _at_risk(facts: ClusterFacts, node: NodeFacts, devices: Iterable[str], sessions: Sequence[IscsiSession]) -> AtRisk:
+def _at_risk(facts: Cluster, node: ClusterNode, devices: Iterable[str], sessions: Sequence[IscsiSession]) -> AtRisk:
     """Return what is stored on *devices*, and the guests that use the LUNs of the sessions' targets directly."""
     targets = {session.target for session in sessions}
     direct = [

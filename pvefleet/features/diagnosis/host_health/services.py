@@ -8,15 +8,15 @@ from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.health import SERVICE_DOWN, STATUS_DAEMON_STALLED
 from pvefleet.core.formatting import span
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNITS, WEB_DAEMONS
 from pvefleet.facts.host.usage import STATISTICS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.diagnosis.host_health.hung_mounts import has_blocked_storage, hung_storages, suspected_storages
-from pvefleet.model.ha.state import build_ha_model
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.overload import overload_findings
-from pvefleet.model.services import ServiceState, is_disabled, is_start_overdue, service_state
+from pvefleet.model.services import ServiceState, is_disabled, is_start_overdue
 
 OPTIONAL_WITHOUT_HA = ("pve-ha-crm", "pve-ha-lrm")
 _CHECKED = ("pve-cluster", SCHEDULER, *HA_DAEMONS)
@@ -34,7 +34,7 @@ _DESCRIPTIONS = {ServiceState.RESTARTING: "restarting in a loop", ServiceState.S
 _LIST_JOBS = (native_step("Find the job that blocks it on {subject}", "systemctl list-jobs", node="{subject}"),)
 
 
-def daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def daemon_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each service that should run and does not, unless another finding reports that."""
     for node in facts.responding_nodes:
         for unit in UNITS:
@@ -42,9 +42,9 @@ def daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
                 yield _service_finding(node, unit)
 
 
-def _is_faulty(facts: ClusterFacts, node: NodeFacts, unit: str) -> bool:
+def _is_faulty(facts: Cluster, node: ClusterNode, unit: str) -> bool:
     """Check for a fault of *unit*. The status tolerates a stop that a procedure or the operator may have intended."""
-    state = service_state(node, unit).or_none
+    state = node.service(unit).or_none
     if state is None or (state.is_up and not is_start_overdue(node, unit)):
         return False
     if state is ServiceState.RESTARTING:
@@ -59,29 +59,29 @@ def _is_faulty(facts: ClusterFacts, node: NodeFacts, unit: str) -> bool:
     return unit in WEB_DAEMONS or (unit == SCHEDULER and is_disabled(node, unit))
 
 
-def _has_own_finding(node: NodeFacts, unit: str) -> bool:
+def _has_own_finding(node: ClusterNode, unit: str) -> bool:
     if unit == "pve-cluster":
         return node.pmxcfs.is_read and not node.pmxcfs.value.mounted
     return unit == "corosync" and not node.quorum.is_read
 
 
-def _service_finding(node: NodeFacts, unit: str) -> Finding:
-    state = service_state(node, unit).value
+def _service_finding(node: ClusterNode, unit: str) -> Finding:
+    state = node.service(unit).value
     message = f"service {unit} is {_DESCRIPTIONS.get(state, 'not running')} on {node.name}"
     effect = _HA_EFFECT if unit in HA_DAEMONS else _EFFECTS.get(unit)
     fix = _LIST_JOBS if state is ServiceState.STARTING else ()
     return SERVICE_DOWN.finding(node.name, message, [effect] if effect else [], fix=fix, affected=(unit,), unit=unit)
 
 
-def is_ha_unused(facts: ClusterFacts) -> bool:
+def is_ha_unused(facts: Cluster) -> bool:
     """Check that the cluster is known to have no HA resources."""
-    if not any(node.has(HA) for node in facts.responding_nodes):
+    if not facts.has(HA):
         return False
-    model = build_ha_model(facts)
+    model = facts.ha
     return model.resources.is_read and model.manager is not None and not model.has_resources
 
 
-def stalled_daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def stalled_daemon_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each running pvestatd that publishes nothing, unless its cause has a finding."""
     for node in facts.responding_nodes:
         seen = node.get(STATISTICS)
@@ -99,6 +99,6 @@ def stalled_daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield STATUS_DAEMON_STALLED.finding(node.name, message, [*cause, _EFFECTS["pvestatd"]])
 
 
-def is_status_daemon_running(node: NodeFacts) -> bool:
+def is_status_daemon_running(node: ClusterNode) -> bool:
     """Check that pvestatd is known to be running on *node*."""
-    return service_state(node, "pvestatd").or_none is ServiceState.RUNNING
+    return node.service("pvestatd").or_none is ServiceState.RUNNING

@@ -9,10 +9,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kernel import TASK_STALLED
 from pvefleet.core.formatting import span
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.diagnosis.host_health.guests_at_risk import guest_label
 from pvefleet.features.diagnosis.host_health.hung_mounts import has_blocked_storage
 from pvefleet.features.diagnosis.sources.silent_tasks import SILENT_TASKS, SilentTask
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 _IDLE_SECONDS, _BLOCKED_SECONDS = 1800, 300
 _REBOOT_TASKS = ("qmreboot", "vzreboot")
@@ -25,7 +26,7 @@ _FIX_BLOCKED = (
 )
 
 
-def stalled_task_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def stalled_task_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each task that is silent and idle. A backup that waits for another backup is not stalled.
 
     While a storage of the node hangs, every idle task that was sampled is reported.
@@ -38,7 +39,7 @@ def stalled_task_findings(facts: ClusterFacts) -> Iterator[Finding]:
                 yield _finding(facts, node, task)
 
 
-def _finding(facts: ClusterFacts, node: NodeFacts, task: SilentTask) -> Finding:
+def _finding(facts: Cluster, node: ClusterNode, task: SilentTask) -> Finding:
     vmids = [] if task.vmid is None else [task.vmid]
     guest = "".join(f" for {guest_label(facts, vmid)}" for vmid in vmids)
     message = f"task {task.upid.type}{guest} on {node.name} has shown no progress for {span(task.silent_seconds)}"

@@ -7,13 +7,14 @@ from dataclasses import replace
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import VM_PAUSED_BY_IO_ERROR
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.features.diagnosis.host_health import guests_at_risk
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.thin_pools import PoolFault, pool_faults
 
 
-def thin_pool_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def thin_pool_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each thin pool that is nearly full, full or damaged."""
     for node in facts.responding_nodes:
         for fault in pool_faults(node):
@@ -21,7 +22,7 @@ def thin_pool_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield fault.finding([risk.evidence], risk.vmids)
 
 
-def with_thin_pool_as_cause(facts: ClusterFacts, finding: Finding) -> Finding:
+def with_thin_pool_as_cause(facts: Cluster, finding: Finding) -> Finding:
     """Return a finding about paused VMs that also names the stopped thin pools that may hold their disks."""
     if finding.code != VM_PAUSED_BY_IO_ERROR:
         return finding
@@ -37,10 +38,10 @@ def with_thin_pool_as_cause(facts: ClusterFacts, finding: Finding) -> Finding:
     return replace(finding, message="; ".join((finding.message, *causes)))
 
 
-def storages_with_thin_pool_finding(facts: ClusterFacts, node: NodeFacts) -> set[str]:
+def storages_with_thin_pool_finding(facts: Cluster, node: ClusterNode) -> set[str]:
     """Return the storages of *node* whose lack of space :func:`thin_pool_findings` reports."""
     return {storage for fault in pool_faults(node) for storage in _at_risk(facts, node, fault).storages}
 
 
-def _at_risk(facts: ClusterFacts, node: NodeFacts, fault: PoolFault) -> guests_at_risk.AtRisk:
+def _at_risk(facts: Cluster, node: ClusterNode, fault: PoolFault) -> guests_at_risk.AtRisk:
     return guests_at_risk.on_volume_group(facts, node, fault.pool.volume_group, thin_pool=fault.pool.name)

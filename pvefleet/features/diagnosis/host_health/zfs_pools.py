@@ -14,11 +14,12 @@ from pvefleet.core.findings.disks import (
     POOL_UNRESPONSIVE,
 )
 from pvefleet.core.formatting import count, listed
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.storage.zfs_pools import DEGRADED, ONLINE, POOL_ERRORS, POOL_STATES, PoolDevice, PoolStatus
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 _USABLE = frozenset({ONLINE, "AVAIL", "INUSE"})
 _RESILVER_FIX = (
@@ -27,7 +28,7 @@ _RESILVER_FIX = (
 )
 
 
-def pool_state_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def pool_state_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each pool that is not ONLINE, on the nodes for which POOL_STATES was read."""
     for node in facts.responding_nodes:
         if (section := node.get(POOL_STATES)) is None:
@@ -45,7 +46,7 @@ def pool_state_findings(facts: ClusterFacts) -> Iterator[Finding]:
                 )
 
 
-def pool_error_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def pool_error_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings about pools that are ONLINE, but have errors or do not respond."""
     for node in facts.responding_nodes:
         details = node[POOL_ERRORS].or_none
@@ -61,7 +62,7 @@ def pool_error_findings(facts: ClusterFacts) -> Iterator[Finding]:
                 yield unread_probe_finding(node, status)
 
 
-def _degraded_finding(facts: ClusterFacts, node: NodeFacts, pool: str, seen: Seen[PoolStatus] | None) -> Finding:
+def _degraded_finding(facts: Cluster, node: ClusterNode, pool: str, seen: Seen[PoolStatus] | None) -> Finding:
     status, risk = seen.or_none if seen else None, guests_at_risk.on_pool(facts, node, pool)
     message = f"ZFS pool {pool} on {node.name} is degraded"
     if status is None:
@@ -84,14 +85,14 @@ def _degraded_finding(facts: ClusterFacts, node: NodeFacts, pool: str, seen: See
     )
 
 
-def _stopped_finding(facts: ClusterFacts, node: NodeFacts, pool: str, state: str, devices: tuple[str, ...]) -> Finding:
+def _stopped_finding(facts: Cluster, node: ClusterNode, pool: str, state: str, devices: tuple[str, ...]) -> Finding:
     risk = guests_at_risk.on_pool(facts, node, pool)
     errors = f"I/O errors on {listed(devices)}" if devices else "the kernel log does not name the failed disk"
     message = f"ZFS pool {pool} on {node.name} is {state}"
     return POOL_STOPPED.finding(node.name, message, [errors, risk.evidence], affected=risk.vmids, pool=pool)
 
 
-def _device_error_findings(facts: ClusterFacts, node: NodeFacts, pool: str, status: PoolStatus) -> Iterator[Finding]:
+def _device_error_findings(facts: Cluster, node: ClusterNode, pool: str, status: PoolStatus) -> Iterator[Finding]:
     if not status.data_errors and (devices := _unhealthy_devices(status)):
         risk = guests_at_risk.on_pool(facts, node, pool)
         message = f"ZFS pool {pool} on {node.name} has errors on {listed([_former_name(disk) for disk in devices])}"
@@ -99,7 +100,7 @@ def _device_error_findings(facts: ClusterFacts, node: NodeFacts, pool: str, stat
         yield POOL_DEVICE_ERRORS.finding(node.name, message, evidence, affected=risk.vmids, pool=pool)
 
 
-def _data_error_findings(facts: ClusterFacts, node: NodeFacts, pool: str, status: PoolStatus) -> Iterator[Finding]:
+def _data_error_findings(facts: Cluster, node: ClusterNode, pool: str, status: PoolStatus) -> Iterator[Finding]:
     if status.data_errors:
         risk = guests_at_risk.on_pool(facts, node, pool)
         message = f"ZFS pool {pool} on {node.name} has {count(status.data_errors, 'permanent data error')}"

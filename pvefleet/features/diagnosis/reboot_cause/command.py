@@ -17,7 +17,6 @@ from pvefleet.core.formatting import count, duration
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.cluster import NodeReading, facts_script, read_node
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.features.diagnosis.reboot_cause import guests, recording, shutdown, sources
@@ -35,7 +34,8 @@ from pvefleet.features.diagnosis.reboot_cause.report import Event, NodeState, Or
 from pvefleet.features.diagnosis.reboot_cause.summary import Investigation, build_report, node_state
 from pvefleet.features.diagnosis.reboot_cause.verdict import Recorders
 from pvefleet.features.guest_power import was_running
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 T = TypeVar("T")
 
@@ -68,7 +68,7 @@ def _boot_number(option: str, text: str) -> int:
     return int(text)
 
 
-def _inquire(fleet: Fleet, node: NodeFacts, boots: int) -> Inquiry:
+def _inquire(fleet: Fleet, node: ClusterNode, boots: int) -> Inquiry:
     """Read the BMC in hosts.toml, if there is one, and then the local clock."""
     answer, power = None, Power.UNKNOWN
     if bmc := bmc_of(fleet, fleet.targets[0]):
@@ -86,7 +86,7 @@ def _inquire(fleet: Fleet, node: NodeFacts, boots: int) -> Inquiry:
 class _Investigator:
     """Reads in up to three rounds: when the boots ended, what was logged at those times, and the open sessions."""
 
-    def __init__(self, fleet: Fleet, facts: ClusterFacts, node: NodeFacts, inquiry: Inquiry) -> None:
+    def __init__(self, fleet: Fleet, facts: Cluster, node: ClusterNode, inquiry: Inquiry) -> None:
         self._fleet, self._facts, self._node, self._inquiry = fleet, facts, node, inquiry
         self._peers = [peer.name for peer in facts.responding_nodes if peer is not node]
         self._answers: dict[str, Answers] = {}
@@ -136,7 +136,7 @@ class _Investigator:
 
     def _find_outages(self, limit: int) -> list[Outage]:
         node, machine = self._node, self._node.machine.or_none
-        names = {peer.nodeid: peer.name for peer in membership(self._facts).peers}
+        names = {peer.nodeid: peer.name for peer in self._facts.membership.peers}
         outage = Outage(1, node.name, node.pve_name, self._inquiry.now, names=names)
         if not node.responded:
             is_down = node_state(self._facts, node)[0] is NodeState.DOWN or not self._peers
@@ -157,7 +157,7 @@ class _Investigator:
         ] or [replace(outage, next_boot=boots[-1], shift=shift, back_at=booted)]
 
     def _with_peer_view(self, outages: Sequence[Outage]) -> list[Outage]:
-        node, member = self._node, membership(self._facts).by_name(self._node.name)
+        node, member = self._node, self._facts.membership.by_name(self._node.name)
         nodeid = member.nodeid if member else 0
         logs = [self._journal(peer, sources.MEMBERSHIPS) or () for peer in self._peers]
         boots = {
@@ -323,7 +323,7 @@ def _query_nodes(fleet: Fleet, wanted: Mapping[str, Sequence[Source]]) -> Sequen
     return fleet.fan_out(read, nodes=[node for node in fleet.nodes if node.name in scripts], seconds=seconds)
 
 
-def _has_black_box(facts: ClusterFacts) -> bool | None:
+def _has_black_box(facts: Cluster) -> bool | None:
     if any(node.agent for node in facts.nodes):
         return True
     return False if any(node.agent_lookup and not node.agent_lookup.problem for node in facts.nodes) else None

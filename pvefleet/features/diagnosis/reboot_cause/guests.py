@@ -6,14 +6,14 @@ from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import listed
 from pvefleet.facts.agent.black_box import RunningGuests
 from pvefleet.facts.agent.boot_records import BOOT_RECORDS
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.diagnosis.reboot_cause.report import Event, MissingGuest, Origin
 from pvefleet.features.guest_power.was_running import choose_guests
 from pvefleet.features.guests.selector import ALL_GUESTS
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 
-def black_box_records(facts: ClusterFacts, node: NodeFacts) -> list[tuple[str, RunningGuests]]:
+def black_box_records(facts: Cluster, node: ClusterNode) -> list[tuple[str, RunningGuests]]:
     """Return the records of *node*, each with the node that holds it, oldest first."""
     records = [
         (holder.name, record)
@@ -33,12 +33,12 @@ def black_box_event(holder: str, record: RunningGuests, node: str) -> Event:
     return Event(record.at, Origin.BLACK_BOX, (holder,), "", f"last record of {node}; running guests: {running}")
 
 
-def missing_guests(facts: ClusterFacts, node: NodeFacts) -> tuple[tuple[MissingGuest, ...] | None, str]:
+def missing_guests(facts: Cluster, node: ClusterNode) -> tuple[tuple[MissingGuest, ...] | None, str]:
     """Return the guests that ``guest.start --was-running`` finds for *node*, and a note on how they were determined.
 
     This includes the guests that HA or a failover has moved to another node, if they are not running there.
     """
-    inventory = guest_inventory(facts)
+    inventory = facts.guest_inventory
     if not inventory.known:
         return None, "the guest list could not be read"
     if not inventory.guests:
@@ -49,7 +49,7 @@ def missing_guests(facts: ClusterFacts, node: NodeFacts) -> tuple[tuple[MissingG
     if node.name in choice.unknown:
         return None, f"{node.name}: {choice.unknown[node.name]}"
     missing = tuple(
-        MissingGuest(guest.vmid, guest.type, guest.name or "", guest.node, guest.ha_managed)
+        MissingGuest(guest.vmid, guest.type, guest.name or "", guest.node, guest.ha_managed.value)
         for guest in own
         if guest.vmid in choice.vmids
     )

@@ -17,11 +17,10 @@ from pvefleet.core.bmc import BmcEvent, BmcLog, Power
 from pvefleet.core.errors import UsageError
 from pvefleet.core.node import Outcome
 from pvefleet.facts.cluster import NodeReading, RawFacts
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.replay import file_limits, recording
 from pvefleet.features.diagnosis.reboot_cause import messages, sources
 from pvefleet.features.diagnosis.sources.kernel_messages import KEYWORDS
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 
 _FORMAT = 1
 _FRAME = "why.json"
@@ -95,9 +94,9 @@ def load_inquiry(folder: Path) -> Inquiry:
         raise UsageError(f"{folder} is not a valid recording of node.why: {error}") from error
 
 
-def save_round(folder: Path, name: str, facts: ClusterFacts, outcomes: Sequence[Outcome[NodeReading]]) -> None:
+def save_round(folder: Path, name: str, facts: Cluster, outcomes: Sequence[Outcome[NodeReading]]) -> None:
     """Add the nodes' answers in the round *name* to the recording in *folder*."""
-    pve_names = node_names(facts).cluster_names
+    pve_names = facts.names.cluster_names
     raw_facts = RawFacts(
         cluster=facts.cluster,
         taken_at=facts.taken_at,

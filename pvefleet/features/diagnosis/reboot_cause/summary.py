@@ -11,7 +11,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node import NODE_DOWN, UNREACHABLE_BUT_MEMBER
 from pvefleet.core.formatting import span
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.diagnosis.reboot_cause.guests import missing_guests
 from pvefleet.features.diagnosis.reboot_cause.outage import Outage
 from pvefleet.features.diagnosis.reboot_cause.report import (
@@ -24,7 +23,8 @@ from pvefleet.features.diagnosis.reboot_cause.report import (
 )
 from pvefleet.features.diagnosis.reboot_cause.timeline import build_timeline
 from pvefleet.features.diagnosis.reboot_cause.verdict import Recorders, judge
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.replicas.unreplicated import protection_fix
 
@@ -48,9 +48,9 @@ class Investigation:
     notes: tuple[str, ...]
 
 
-def node_state(facts: ClusterFacts, node: NodeFacts) -> tuple[NodeState, Finding | None]:
+def node_state(facts: Cluster, node: ClusterNode) -> tuple[NodeState, Finding | None]:
     """Return the state of *node*, with the finding of ``cluster.status`` if the node was not read."""
-    findings = unreachable_node_findings(facts, membership(facts))
+    findings = unreachable_node_findings(facts, facts.membership)
     finding = next((finding for finding in findings if finding.subject == node.name), None)
     if finding is None:
         return NodeState.UP, None
@@ -58,7 +58,7 @@ def node_state(facts: ClusterFacts, node: NodeFacts) -> tuple[NodeState, Finding
 
 
 def build_report(
-    facts: ClusterFacts, node: NodeFacts, investigation: Investigation, *, selected: int
+    facts: Cluster, node: ClusterNode, investigation: Investigation, *, selected: int
 ) -> RebootCauseReport:
     """Return the report, with a verdict and a timeline for each outage."""
     state, finding = node_state(facts, node)
@@ -116,7 +116,7 @@ def _ended_boot(outage: Outage, recorders: Recorders) -> EndedBoot:
 
 
 def _next_steps(
-    facts: ClusterFacts, node: str, state: NodeState, finding: Finding | None, guests: Sequence[MissingGuest]
+    facts: Cluster, node: str, state: NodeState, finding: Finding | None, guests: Sequence[MissingGuest]
 ) -> Iterator[Advice]:
     if state is NodeState.DOWN:
         yield Advice("Confirm that the node is down and not only isolated", TaskCall("node.evidence", node))

@@ -13,15 +13,12 @@ from parsers.storage_cfg import Storage
 from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupAttempt, BackupJob
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.guests.backup.restore_points import ListingGap, RestorePoints, cluster_nodes, restore_points
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.identity import creation_time
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import membership
-from pvefleet.model.names import node_names
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.volumes import first_volume, is_volume
 
 _ONE_OFF_FAILURE_SECONDS = 7 * 86400
@@ -74,7 +71,7 @@ class Coverage:
 
 
 def newest_backups(
-    facts: ClusterFacts, *, excluded_node: str = "", excluded_storages: Collection[str] = ()
+    facts: Cluster, *, excluded_node: str = "", excluded_storages: Collection[str] = ()
 ) -> dict[int, tuple[str, RestorePoint]]:
     """Return a node and the newest backup by VMID, from BACKUPS or else from BACKUP_LIST.
 
@@ -98,7 +95,7 @@ def disks_outside_backup(guest: Guest) -> dict[str, str]:
     return {key: name for key, name in volumes if key in excluded or (key.startswith("mp") and name.startswith("/"))}
 
 
-def backup_times(facts: ClusterFacts) -> dict[int, BackupTime]:
+def backup_times(facts: Cluster) -> dict[int, BackupTime]:
     """Return the time of each guest's newest backup by VMID. Without BACKUP_LIST in *facts*, all are unknown."""
     found = _listed(facts, BACKUP_LIST)
     newest = {point.vmid: point.taken for point in reversed(_undamaged_points(facts))}
@@ -120,19 +117,19 @@ def backup_times(facts: ClusterFacts) -> dict[int, BackupTime]:
     return times
 
 
-def oldest_listing_time(facts: ClusterFacts) -> int | None:
+def oldest_listing_time(facts: Cluster) -> int | None:
     """Return the time up to which the listings of BACKUP_LIST are complete."""
     return _listed(facts, BACKUP_LIST).listed_at
 
 
 @cached_per_facts
-def job_coverage(facts: ClusterFacts) -> Mapping[int, Coverage]:
+def job_coverage(facts: Cluster) -> Mapping[int, Coverage]:
     """Return the jobs of each guest by VMID.
 
     Unlike Proxmox VE's list of guests without a backup job, this counts neither a disabled job nor, if storage.cfg was
     read, a job whose storage cannot receive the guest's backup.
     """
-    members, guests = membership(facts), guest_inventory(facts).guests
+    members, guests = facts.membership, facts.guests
     if members.peers:
         main = members.main.viewers if members.main else ()
         return _coverage(facts, sorted(cluster_nodes(facts), key=lambda node: node.name not in main), guests)
@@ -143,11 +140,11 @@ def job_coverage(facts: ClusterFacts) -> Mapping[int, Coverage]:
     return coverage
 
 
-def _coverage(facts: ClusterFacts, readers: Sequence[NodeFacts], guests: Sequence[Guest]) -> dict[int, Coverage]:
+def _coverage(facts: Cluster, readers: Sequence[ClusterNode], guests: Sequence[Guest]) -> dict[int, Coverage]:
     """Return the jobs of *guests* according to the first of *readers* that could read them."""
     copies = (seen.or_none for node in readers if (seen := node.get(BACKUP_JOBS)))
     jobs = next((copy for copy in copies if copy is not None), None)
-    inventory = guest_inventory(facts)
+    inventory = facts.guest_inventory
     certain = jobs is not None and (inventory.pools is not None or not any(job.pool and job.enabled for job in jobs))
     # Indexed, because some clusters have one job for each guest.
     by_member: dict[str | int, list[BackupJob]] = {}
@@ -156,8 +153,8 @@ def _coverage(facts: ClusterFacts, readers: Sequence[NodeFacts], guests: Sequenc
         for member in members:
             by_member.setdefault(member, []).append(job)
     for_all = [job for job in jobs or () if job.all_guests and not job.pool and not job.vmids]
-    names = node_names(facts)
-    storages = _storages(readers)
+    names = facts.names
+    storages = facts.storages.or_else({})
 
     def coverage_of(guest: Guest) -> Coverage:
         selecting = [*by_member.get(guest.vmid, ()), *by_member.get(guest.pool or "", ())]
@@ -178,15 +175,6 @@ def _runs_on(job: BackupJob, node: str) -> bool:
     return job.enabled and job.node in ("", node)
 
 
-def _storages(readers: Sequence[NodeFacts]) -> Mapping[str, Storage]:
-    """Return the storages according to the first of *readers* that has read storage.cfg; empty if none has."""
-    for node in readers:
-        replication = node.get(REPLICATION)
-        if replication and replication.storages.is_read:
-            return {storage.id: storage for storage in replication.storages.value}
-    return {}
-
-
 def _storage_problem(job: BackupJob, node: str, storages: Mapping[str, Storage]) -> str:
     """Return why vzdump on *node* rejects the job's storage, or an empty string.
 
@@ -202,7 +190,7 @@ def _storage_problem(job: BackupJob, node: str, storages: Mapping[str, Storage])
     return ""
 
 
-def failed_backups(facts: ClusterFacts, now: float) -> dict[int, tuple[str, BackupAttempt]]:
+def failed_backups(facts: Cluster, now: float) -> dict[int, tuple[str, BackupAttempt]]:
     """Return the node and the newest failed attempt by VMID, unless a later backup has made up for it.
 
     If a job writes to the storage of the failed attempt, only a backup on that storage counts: a working local job must
@@ -226,7 +214,7 @@ def failed_backups(facts: ClusterFacts, now: float) -> dict[int, tuple[str, Back
     return failed
 
 
-def _successes(facts: ClusterFacts) -> Iterator[tuple[int, str, int]]:
+def _successes(facts: Cluster) -> Iterator[tuple[int, str, int]]:
     """Yield the VMID, storage and time of each backup that a task log or a listing shows."""
     for node in cluster_nodes(facts):
         for attempt in _attempts_on(node):
@@ -236,12 +224,12 @@ def _successes(facts: ClusterFacts) -> Iterator[tuple[int, str, int]]:
         yield point.vmid, point.storage, point.taken
 
 
-def _failures(facts: ClusterFacts) -> Iterator[tuple[int, str, BackupAttempt]]:
+def _failures(facts: Cluster) -> Iterator[tuple[int, str, BackupAttempt]]:
     """Yield the VMID, node and attempt of each failure."""
     coverage = job_coverage(facts)
     owned: dict[str, list[int]] = {}
     created: dict[int, int] = {}
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         owned.setdefault(guest.node, []).append(guest.vmid)
         created[guest.vmid] = creation_time(guest.conf) if guest.conf else 0
     for node in cluster_nodes(facts):
@@ -264,23 +252,23 @@ def _is_job_target(coverage: Coverage, storage: str) -> bool:
     return any(storage in ("", job.storage) for job in coverage.active)
 
 
-def _listed(facts: ClusterFacts, scope: BackupScope) -> RestorePoints:
+def _listed(facts: Cluster, scope: BackupScope) -> RestorePoints:
     if all(scope in node.sections for node in facts.nodes):
         return restore_points(facts, scope)
     return RestorePoints({}, (ListingGap("", "", "the backup storages were not listed"),))
 
 
-def _own_points(facts: ClusterFacts, scope: BackupScope) -> Iterator[RestorePoint]:
+def _own_points(facts: Cluster, scope: BackupScope) -> Iterator[RestorePoint]:
     """Yield each guest's backups, newest first. A container's backup does not count for a VM, or the reverse."""
-    types = {guest.vmid: guest.type for guest in guest_inventory(facts).guests}
+    types = {guest.vmid: guest.type for guest in facts.guests}
     for vmid, points in _listed(facts, scope).by_vmid.items():
         yield from (point for point in points if types.get(vmid, point.type) == point.type)
 
 
-def _undamaged_points(facts: ClusterFacts) -> list[RestorePoint]:
+def _undamaged_points(facts: Cluster) -> list[RestorePoint]:
     return [point for point in _own_points(facts, BACKUP_LIST) if point.verification is not Verification.FAILED]
 
 
-def _attempts_on(node: NodeFacts) -> tuple[BackupAttempt, ...]:
+def _attempts_on(node: ClusterNode) -> tuple[BackupAttempt, ...]:
     seen = node.get(BACKUP_TASKS)
     return seen.or_else(()) if seen else ()

@@ -19,7 +19,6 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume
 from pvefleet.engine.targets import guest_targets
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS, RECORD, HeldGuest
 from pvefleet.facts.pve.ha import HA
@@ -28,9 +27,9 @@ from pvefleet.features.guests.backup.hold_program import LOCKS
 from pvefleet.features.guests.owed import ended_holds
 from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.ha.state import build_ha_model, is_natively_disarmed
+from pvefleet.model.ha.state import is_natively_disarmed
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
 READS = frozenset({HELD_GUESTS})
@@ -57,23 +56,23 @@ class HeldFor:
     is_stopped: bool = True
 
 
-def _record_on(facts: ClusterFacts, node: str) -> Mapping[int, HeldGuest] | None:
+def _record_on(facts: Cluster, node: str) -> Mapping[int, HeldGuest] | None:
     return next((member[HELD_GUESTS].or_none for member in facts.responding_nodes if member.name == node), None)
 
 
-def are_held(facts: ClusterFacts, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
+def are_held(facts: Cluster, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
     """Check that the copy of /etc/pve on *node* records a complete hold for these guests, last made *by* if given."""
     held = _record_on(facts, node)
     if held is None:
         return _UNREAD
     # A guest may be held before it has a configuration, but the hold of an earlier guest with its VMID does not count.
     ended = ended_holds(facts)
-    held = {vmid: guest for vmid, guest in held.items() if not (vmid in ended and vmid in guests_by_vmid(facts))}
+    held = {vmid: guest for vmid, guest in held.items() if not (vmid in ended and vmid in facts.guests_by_vmid)}
     pending = [vmid for vmid in vmids if vmid not in held or not held[vmid].complete or by not in ("", held[vmid].by)]
     return unmet(f"no hold is recorded for {format_vmids(pending)}") if pending else MET
 
 
-def are_held_for(facts: ClusterFacts, *, node: str, vmids: Sequence[int], site: HeldFor) -> Verdict:
+def are_held_for(facts: Cluster, *, node: str, vmids: Sequence[int], site: HeldFor) -> Verdict:
     """Check that the copy of /etc/pve on *node* records that these guests are held for *site*."""
     held = _record_on(facts, node) or {}
     recorded = {
@@ -84,7 +83,7 @@ def are_held_for(facts: ClusterFacts, *, node: str, vmids: Sequence[int], site: 
     return unmet(f"no hold for {site.name} is recorded for {format_vmids(pending)}") if pending else MET
 
 
-def are_released(facts: ClusterFacts, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
+def are_released(facts: Cluster, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
     """Check that the copy of /etc/pve on *node* records no hold for these guests, except for *keep*."""
     held = _record_on(facts, node)
     if held is None:
@@ -98,9 +97,9 @@ def _holds_only(guest: HeldGuest, keep: Sequence[str]) -> bool:
     return guest.released and bool(parts) and parts <= set(keep) and not (guest.onboot or guest.backup_jobs)
 
 
-def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
+def are_ignored_by_ha(facts: Cluster, *, vmids: Sequence[int]) -> Verdict:
     """Check that the CRM has dropped these guests. Until then, an LRM may still start them."""
-    ha = build_ha_model(facts)
+    ha = facts.ha
     if not ha.resources.is_read or ha.files is None or ha.files.manager.problem:
         return unmet("the HA configuration (/etc/pve/ha) could not be read")
     resources, disarm = ha.resources.value, ha.manager.disarm if ha.manager else None
@@ -114,7 +113,7 @@ def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
     return unmet(f"HA still manages {format_vmids(pending)}") if pending else MET
 
 
-def release_loses_no_data(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+def release_loses_no_data(facts: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check the replication jobs that the release of a guest enables. *facts* must also hold the replicas."""
     held = _record_on(facts, node)
     if held is None:
@@ -256,7 +255,7 @@ def stand_ins_step(node: str, jobs: Sequence[str]) -> ActionStep:
     )
 
 
-def _have_stand_ins(facts: ClusterFacts, *, node: str) -> Verdict:
+def _have_stand_ins(facts: Cluster, *, node: str) -> Verdict:
     held = _record_on(facts, node)
     if held is None:
         return _UNREAD
@@ -281,7 +280,7 @@ def missing_options_step(node: str, options: Mapping[int, Sequence[str]]) -> Act
     )
 
 
-def _have_missing_options(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+def _have_missing_options(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
     held = _record_on(facts, node)
     if held is None:
         return _UNREAD
@@ -304,8 +303,8 @@ def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
     )
 
 
-def _get_onboot(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
-    held, guests = _record_on(facts, node), guests_by_vmid(facts)
+def _get_onboot(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
+    held, guests = _record_on(facts, node), facts.guests_by_vmid
     if held is None:
         return _UNREAD
     for vmid in vmids:

@@ -9,7 +9,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.held_guests import DISCARD_HOLD, GUESTS_HELD, HOLD_OF_DELETED_GUEST
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.held import RECORD, HeldGuest
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
@@ -17,8 +16,8 @@ from pvefleet.features.guests.backup.hold_program import REPLACING_HOLDER
 from pvefleet.features.guests.comparison.unconfigured import recorded_data_findings
 from pvefleet.features.guests.owed import ended_holds, held_guests
 from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import owners_in, reported_guests
-from pvefleet.model.membership import quorate_nodes
 
 _PARTLY_HELD = (
     pvefleet_step(
@@ -33,9 +32,9 @@ _UNFINISHED_RESTORE = (
 )
 
 
-def _is_released_by_hand(facts: ClusterFacts, guest: HeldGuest) -> bool:
+def _is_released_by_hand(facts: Cluster, guest: HeldGuest) -> bool:
     """Check that the operator has enabled everything that a partial release had left disabled."""
-    node = next(iter(quorate_nodes(facts) or facts.responding_nodes))
+    node = next(iter(facts.quorate_nodes or facts.responding_nodes))
     ha, replication = node.get(HA), node[REPLICATION] if REPLICATION in node.sections else None
     resources = ha.files.value.resources.or_none if ha and ha.files.or_none else None
     jobs = replication.jobs.or_none if replication else None
@@ -46,7 +45,7 @@ def _is_released_by_hand(facts: ClusterFacts, guest: HeldGuest) -> bool:
     return not (is_disabled or (is_ignored and guest.ha_state))
 
 
-def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def held_guest_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings about what a restore has left undone. The held guests of a node are grouped by their fix."""
     yield from recorded_data_findings(facts)
     yield from _ended_hold_findings(facts)
@@ -82,7 +81,7 @@ def _fix(guest: HeldGuest, *, exists: bool) -> Fix:
     return _PARTLY_HELD if guest.released else GUESTS_HELD.fix
 
 
-def _ended_hold_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _ended_hold_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding if a backup job is still changed because of guests that are gone."""
     guests = [guest for _, guest in sorted(ended_holds(facts).items()) if guest.backup_jobs]
     if vmids := [guest.vmid for guest in guests]:
@@ -96,7 +95,7 @@ def _ended_hold_findings(facts: ClusterFacts) -> Iterator[Finding]:
         )
 
 
-def _stopped_backup_findings(facts: ClusterFacts, guests: Sequence[HeldGuest]) -> Iterator[Finding]:
+def _stopped_backup_findings(facts: Cluster, guests: Sequence[HeldGuest]) -> Iterator[Finding]:
     """Yield a finding if these holds stop the backups of other guests. A hold for a site may last for months."""
     if guests := [guest for guest in guests if guest.lacks_stand_ins]:
         vmids = sorted(guest.vmid for guest in guests)
@@ -106,7 +105,7 @@ def _stopped_backup_findings(facts: ClusterFacts, guests: Sequence[HeldGuest]) -
             _evidence(guests),
             fix=(pvefleet_step("Add backup jobs for the other guests", TaskCall("node.restore {node}")),),
             affected=vmids,
-            node=(quorate_nodes(facts) or facts.responding_nodes)[0].name,
+            node=(facts.quorate_nodes or facts.responding_nodes)[0].name,
         )
 
 

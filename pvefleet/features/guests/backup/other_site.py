@@ -18,19 +18,16 @@ from pvefleet.core.formatting import selector_for, span
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HeldGuest
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.backup.restore_tests import guest_identity, is_test_guest
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import membership, quorate_nodes
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 UNREAD_HOLDS = "the record of held guests could not be read"
@@ -117,21 +114,18 @@ class SiteGuest:
 class SiteGuests:
     """The guests of one cluster, indexed for :meth:`counterparts`. *problem* says why they are not fully known."""
 
-    def __init__(self, facts: ClusterFacts) -> None:
-        held, inventory = held_guests(facts).or_none, guest_inventory(facts)
+    def __init__(self, facts: Cluster) -> None:
+        held, inventory = held_guests(facts).or_none, facts.guest_inventory
         self.problem = "" if inventory.known and held is not None else "its guests could not be read"
         running: dict[int, list[str]] = {}
         for node in facts.responding_nodes:
-            if (processes := node[GUESTS].processes.or_none) is None:
+            if (processes := node.guest_processes.or_none) is None:
                 self.problem = f"the running guests on {node.name} could not be read"
             for vmid in processes.running if processes else ():
                 running.setdefault(vmid, []).append(node.name)
-        lists = (
-            node[GUEST_CONFIGS].ha.or_none
-            for node in (*quorate_nodes(facts), *facts.responding_nodes)
-            if node.has(GUEST_CONFIGS)
-        )
-        resources = next((found for found in lists if found is not None), None)
+        nodes = (*facts.quorate_nodes, *facts.responding_nodes)
+        lists = (node[GUEST_CONFIGS].ha for node in nodes if node.has(GUEST_CONFIGS))
+        resources = Seen.first_read("the HA resources", lists).or_none
         self.problem = self.problem or ("its HA resources could not be read" if resources is None else "")
         by_ha = {resource.vmid for resource in resources or () if (resource.state or "started") in _RUNNING_HA_STATES}
         holds = {vmid: guest for vmid, guest in (held or {}).items() if guest.complete and not guest.released}
@@ -177,7 +171,7 @@ class SiteGuests:
         return found if same_vmid.identity and link.identity and differs else [*found, same_vmid]
 
 
-def _last_tasks(facts: ClusterFacts, types: Sequence[str]) -> dict[str, int]:
+def _last_tasks(facts: Cluster, types: Sequence[str]) -> dict[str, int]:
     """Return when each guest's last task of these *types* began, without the tasks that have failed."""
     times: dict[str, int] = {}
     for node in facts.responding_nodes:
@@ -199,35 +193,35 @@ def _has_onboot(guest: Guest) -> bool:
 
 
 @cached_per_facts
-def guests_by_site(facts: ClusterFacts) -> Mapping[str, SiteGuests]:
+def guests_by_site(facts: Cluster) -> Mapping[str, SiteGuests]:
     """Return the guests of each other cluster in *facts*."""
     return {site.cluster: SiteGuests(site) for site in facts.other_clusters}
 
 
-def site_facts(facts: ClusterFacts, site: str) -> ClusterFacts | None:
+def site_facts(facts: Cluster, site: str) -> Cluster | None:
     """Return the facts of the other cluster *site*; None if hosts.toml does not list it."""
     return next((other for other in facts.other_clusters if other.cluster == site), None)
 
 
-def counterparts(facts: ClusterFacts, link: SiteLink) -> list[SiteGuest]:
+def counterparts(facts: Cluster, link: SiteLink) -> list[SiteGuest]:
     """Return the counterparts that the responding nodes of the other cluster show."""
     guests = guests_by_site(facts).get(link.site)
     return guests.counterparts(link) if guests else []
 
 
-def site_problem(facts: ClusterFacts, site: str) -> str:
+def site_problem(facts: Cluster, site: str) -> str:
     """Return why the guests of *site* are unknown although some of its nodes respond, or an empty string."""
     other = site_facts(facts, site)
     return guests_by_site(facts)[site].problem if other and other.responding_nodes else ""
 
 
-def takeover_records(facts: ClusterFacts) -> Seen[Mapping[int, Takeover]]:
+def takeover_records(facts: Cluster) -> Seen[Mapping[int, Takeover]]:
     """Return all records by VMID, including those of deleted guests."""
-    copies = (node[TAKEOVERS] for node in (*quorate_nodes(facts), *facts.responding_nodes))
+    copies = (node[TAKEOVERS] for node in (*facts.quorate_nodes, *facts.responding_nodes))
     return Seen.derived("the record of takeovers", next((copy.value for copy in copies if copy.is_read), None))
 
 
-def takeover_of(facts: ClusterFacts, guest: Guest) -> Takeover | None:
+def takeover_of(facts: Cluster, guest: Guest) -> Takeover | None:
     """Return the record of *guest*. The record of an earlier guest with its VMID does not count."""
     record = takeover_records(facts).or_else({}).get(guest.vmid)
     if record is None or guest.conf is None:
@@ -238,13 +232,13 @@ def takeover_of(facts: ClusterFacts, guest: Guest) -> Takeover | None:
     return record if has_same_name or set(record.identity) & set(identity) else None
 
 
-def site_held_for(facts: ClusterFacts, vmid: int) -> str:
+def site_held_for(facts: Cluster, vmid: int) -> str:
     """Return the cluster for which a guest is held; empty if there is none."""
     held = held_guests(facts).or_else({}).get(vmid)
     return held.site if held else ""
 
 
-def require_not_held(facts: ClusterFacts, vmid: int) -> None:
+def require_not_held(facts: Cluster, vmid: int) -> None:
     """Raise Refused if a guest is or may be held for another cluster. *facts* must hold HELD_GUESTS."""
     if not held_guests(facts).is_read:
         raise Refused(UNREAD_HOLDS, hint=suggest(TaskCall("cluster.check")))
@@ -253,7 +247,7 @@ def require_not_held(facts: ClusterFacts, vmid: int) -> None:
         raise Refused(f"guest {vmid} is held for cluster {site}, which may run it", hint=step)
 
 
-def link_of(facts: ClusterFacts, guest: Guest) -> SiteLink | None:
+def link_of(facts: Cluster, guest: Guest) -> SiteLink | None:
     """Return the link of a guest that is held for another cluster, or was taken over from one."""
     record = takeover_of(facts, guest)
     if not (site := site_held_for(facts, guest.vmid) or (record.source if record else "")):
@@ -269,7 +263,7 @@ def unknown_site_finding(site: str) -> Finding:
     return SITE_UNKNOWN.finding(site, f"cluster {site} is not defined in hosts.toml")
 
 
-def start_findings(facts: ClusterFacts, links: Sequence[SiteLink]) -> Iterator[Finding]:
+def start_findings(facts: Cluster, links: Sequence[SiteLink]) -> Iterator[Finding]:
     """Yield the findings that forbid starting the linked guests here. *facts* must hold their other clusters."""
     for site in dict.fromkeys(link.site for link in links):
         if (other := site_facts(facts, site)) is None:
@@ -290,9 +284,9 @@ def start_findings(facts: ClusterFacts, links: Sequence[SiteLink]) -> Iterator[F
             )
 
 
-def _unchecked_node(site: ClusterFacts) -> str:
+def _unchecked_node(site: Cluster) -> str:
     checked = {node.name for node in site.responding_nodes} | {proof.node for proof in site.proofs}
-    names = (*(node.name for node in site.nodes), *(peer.name for peer in membership(site).peers))
+    names = (*(node.name for node in site.nodes), *(peer.name for peer in site.membership.peers))
     name = next((name for name in names if name not in checked), "")
     return name and f"its node {name} is not in hosts.toml, or was not checked for signs of life"
 
@@ -306,7 +300,7 @@ def _unsafe_state(guest: SiteGuest, here: str) -> str:
     return "" if guest.held_for == here else f"is not held for {here}"
 
 
-def other_site_cannot_run(facts: ClusterFacts, *, link: SiteLink) -> Verdict:
+def other_site_cannot_run(facts: Cluster, *, link: SiteLink) -> Verdict:
     """Check that the other cluster is confirmed off, or has stopped and held the guest's counterpart."""
     if (finding := next(start_findings(facts, (link,)), None)) is None:
         return MET
@@ -316,7 +310,7 @@ def other_site_cannot_run(facts: ClusterFacts, *, link: SiteLink) -> Verdict:
     return failed_permanently(finding.message) if is_known else unmet(finding.message)
 
 
-def stopped_at(facts: ClusterFacts, link: SiteLink) -> int | None:
+def stopped_at(facts: Cluster, link: SiteLink) -> int | None:
     """Return when the counterpart was shut down and held; None if it is not, or has not run since its restore.
 
     If the shutdown was not confirmed or the guest was started in spite of its hold, it may have run until now.
@@ -327,7 +321,7 @@ def stopped_at(facts: ClusterFacts, link: SiteLink) -> int | None:
     return max((now if held.from_backup else held.data_time or now for held in holds), default=None)
 
 
-def newer_data_findings(facts: ClusterFacts, data_times: Mapping[SiteLink, int]) -> Iterator[Finding]:
+def newer_data_findings(facts: Cluster, data_times: Mapping[SiteLink, int]) -> Iterator[Finding]:
     """Yield a finding for each cluster whose counterparts have run after the time of the data that would run here."""
     for site in dict.fromkeys(link.site for link in data_times):
         stops = {link: stop for link in data_times if link.site == site and (stop := stopped_at(facts, link))}

@@ -13,11 +13,10 @@ from pvefleet.facts.backup.backups import (
     RestorePoint,
     StorageListing,
 )
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.membership import membership
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,9 +57,9 @@ class RestorePoints:
 
 
 @cached_per_facts
-def restore_points(facts: ClusterFacts, scope: BackupScope = RESTORE_POINTS) -> RestorePoints:
+def restore_points(facts: Cluster, scope: BackupScope = RESTORE_POINTS) -> RestorePoints:
     """Merge the nodes' listings of the section *scope*, which *facts* must hold."""
-    peers, nodes = membership(facts).peers, cluster_nodes(facts)
+    peers, nodes = facts.membership.peers, cluster_nodes(facts)
     storages = {node.name: value for node in nodes if (value := node[scope].or_none)}
     listings = [(name, listing) for name, value in storages.items() for listing in value.listings]
     complete = {listing.storage: listing for _, listing in listings if listing.backups is not None}
@@ -82,13 +81,13 @@ def restore_points(facts: ClusterFacts, scope: BackupScope = RESTORE_POINTS) -> 
     )
 
 
-def cluster_nodes(facts: ClusterFacts) -> list[NodeFacts]:
+def cluster_nodes(facts: Cluster) -> list[ClusterNode]:
     """Return all nodes except those outside the cluster, where a VMID denotes another guest."""
-    outside = hosts_outside_cluster(facts) if membership(facts).peers else {}
+    outside = facts.outside_hosts if facts.membership.peers else {}
     return [node for node in facts.nodes if node.name not in outside]
 
 
-def has_unlisted_server(facts: ClusterFacts) -> bool:
+def has_unlisted_server(facts: Cluster) -> bool:
     """Check whether a node can read a backup server whose listing it has left to a node that did not provide it."""
     listings = [
         listing for node in facts.nodes if (value := node[RESTORE_POINTS].or_none) for listing in value.listings
@@ -144,7 +143,7 @@ def _storage_gaps(
         yield ListingGap("", storage, reason)
 
 
-def _node_gaps(nodes: list[NodeFacts], scope: BackupScope) -> Iterator[ListingGap]:
+def _node_gaps(nodes: list[ClusterNode], scope: BackupScope) -> Iterator[ListingGap]:
     for node in nodes:
         if problem := node[scope].problem:
             yield _node_gap(node.name, problem.message if node.responded else "the node did not respond")

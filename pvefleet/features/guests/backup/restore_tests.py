@@ -9,10 +9,9 @@ from parsers.guest_conf import GuestConf
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.restore_tests import TEST_GUEST_NOT_REMOVED
 from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST, RESTORE_TESTS, TrialOutcome, TrialRecords, TrialResult
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.membership import quorate_nodes
 
 _UUID = re.compile(r"uuid=([0-9a-fA-F-]{36})")
 _NETWORK_DEVICE = re.compile(r"net[0-9]+")
@@ -44,20 +43,20 @@ def guest_identity(kind: str, conf: GuestConf) -> tuple[str, ...]:
 
 
 @cached_per_facts
-def recorded_tests(facts: ClusterFacts) -> TrialRecords | None:
+def recorded_tests(facts: Cluster) -> TrialRecords | None:
     """Return the records according to a quorate node, or else any node; None if no node could read them."""
     copies = (
-        seen.or_none for node in (*quorate_nodes(facts), *facts.responding_nodes) if (seen := node.get(RESTORE_TESTS))
+        seen.or_none for node in (*facts.quorate_nodes, *facts.responding_nodes) if (seen := node.get(RESTORE_TESTS))
     )
     return next((records for records in copies if records is not None), None)
 
 
-def last_conclusive_test(facts: ClusterFacts, guest: Guest) -> TrialResult | None:
+def last_conclusive_test(facts: Cluster, guest: Guest) -> TrialResult | None:
     """Return the guest's newest passed or failed test. The test of an earlier guest with its VMID does not count."""
     return last_test_of_config(facts, guest.vmid, guest.type, guest.conf) if guest.conf else None
 
 
-def last_test_of_config(facts: ClusterFacts, vmid: int, kind: str, conf: GuestConf) -> TrialResult | None:
+def last_test_of_config(facts: Cluster, vmid: int, kind: str, conf: GuestConf) -> TrialResult | None:
     """Return the newest passed or failed test of the guest with this configuration, which need not exist here."""
     records = recorded_tests(facts)
     if records is None or vmid not in records.results:
@@ -67,7 +66,7 @@ def last_test_of_config(facts: ClusterFacts, vmid: int, kind: str, conf: GuestCo
     return next((result for result in results if result.outcome is not TrialOutcome.ABORTED), None)
 
 
-def leftover_test_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def leftover_test_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node whose cleanup timer has failed to remove a test guest, or is not running."""
     for node in facts.responding_nodes:
         seen = node.get(ACTIVE_RESTORE_TEST)

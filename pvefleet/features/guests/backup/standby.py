@@ -21,7 +21,6 @@ from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -31,6 +30,7 @@ from pvefleet.features.guests.backup import other_site
 from pvefleet.features.guests.backup.other_site import SiteGuest, SiteGuests, SiteLink
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.last_shutdown import is_start_pending
 
 READS: Reads = frozenset({GUESTS, GUEST_CONFIGS, HELD_GUESTS, TAKEOVERS, TASK_HISTORY, LAST_SHUTDOWN, STANDBYS})
@@ -61,9 +61,9 @@ _RETURN = (
 class InstancePair:
     """A guest of the cluster *home*, and its *copy* on *standby*. The *original* may have no configuration."""
 
-    home: ClusterFacts
+    home: Cluster
     original: SiteGuest
-    standby: ClusterFacts
+    standby: Cluster
     copy: SiteGuest
 
     @property
@@ -106,12 +106,12 @@ class InstancePair:
         return None
 
 
-def _has_history_since(facts: ClusterFacts, time: int) -> bool:
+def _has_history_since(facts: Cluster, time: int) -> bool:
     histories = (seen.or_none if (seen := node.get(TASK_HISTORY)) else None for node in facts.nodes)
     return all(history is not None and history.complete_since <= time for history in histories)
 
 
-def _was_down(facts: ClusterFacts, *, after: int) -> bool:
+def _was_down(facts: Cluster, *, after: int) -> bool:
     """Check whether a cluster still awaits its start after a shutdown, or all its nodes have booted *after* a time."""
     machines = [node.machine.or_none for node in facts.responding_nodes]
     has_booted = all(machine is not None and machine.clock - machine.uptime > after for machine in machines)
@@ -125,7 +125,7 @@ def _is_copy_of(guest: SiteGuest, site: str, other: SiteGuest) -> bool:
     return other.takeover is None or other.takeover.taken < guest.takeover.taken
 
 
-def pair_of(facts: ClusterFacts, own: SiteGuest, site: ClusterFacts, other: SiteGuest) -> InstancePair:
+def pair_of(facts: Cluster, own: SiteGuest, site: Cluster, other: SiteGuest) -> InstancePair:
     """Return the pair of a guest of this cluster and its counterpart on *site*."""
     is_restored = own.held is not None and own.held.from_backup and not other.takeover
     if _is_copy_of(own, site.cluster, other) or is_restored:
@@ -134,7 +134,7 @@ def pair_of(facts: ClusterFacts, own: SiteGuest, site: ClusterFacts, other: Site
 
 
 @cached_per_facts
-def standby_pairs(facts: ClusterFacts) -> tuple[InstancePair, ...]:
+def standby_pairs(facts: Cluster) -> tuple[InstancePair, ...]:
     """Return a pair for each copy of this cluster's guests on a declared standby."""
     if not facts.standbys:
         return ()
@@ -166,17 +166,17 @@ def _originals(here: str, own: SiteGuests, by_name: Mapping[str, list[SiteGuest]
     return [guest for guest in candidates if guest in same or not (guest.identity and copy.identity)]
 
 
-def second_instances(facts: ClusterFacts) -> tuple[InstancePair, ...]:
+def second_instances(facts: Cluster) -> tuple[InstancePair, ...]:
     """Return the pairs whose copy runs, would start, or has newer data."""
     return tuple(pair for pair in standby_pairs(facts) if pair.copy.is_active or pair.copy_is_newer)
 
 
-def unread_standbys(facts: ClusterFacts) -> Mapping[str, str]:
+def unread_standbys(facts: Cluster) -> Mapping[str, str]:
     """Return why the guests of a declared standby are not fully known, by its name."""
     return {name: reason for name in facts.standbys if (reason := _why_unread(facts, name))}
 
 
-def _why_unread(facts: ClusterFacts, name: str) -> str:
+def _why_unread(facts: Cluster, name: str) -> str:
     site = other_site.site_facts(facts, name)
     if site is None:
         return "its login would prompt"
@@ -187,14 +187,14 @@ def _why_unread(facts: ClusterFacts, name: str) -> str:
     return other_site.site_problem(facts, name)
 
 
-def unread_findings(facts: ClusterFacts, *, as_note: bool = False) -> Iterator[Finding]:
+def unread_findings(facts: Cluster, *, as_note: bool = False) -> Iterator[Finding]:
     """Yield a risk that can be accepted, or only a note, for each standby that could not be read."""
     kind = STANDBY_NOT_READ if as_note else STANDBY_NOT_CHECKED
     for name, reason in unread_standbys(facts).items():
         yield kind.finding(name, f"it is unknown whether the standby {name} has taken over guests: {reason}")
 
 
-def undeclared_findings(facts: ClusterFacts, names: Iterable[str]) -> Iterator[Finding]:
+def undeclared_findings(facts: Cluster, names: Iterable[str]) -> Iterator[Finding]:
     """Yield a risk for each of the standbys *names* that cannot be read, because hosts.toml does not declare it."""
     for name in names:
         if name not in facts.standbys:
@@ -202,7 +202,7 @@ def undeclared_findings(facts: ClusterFacts, names: Iterable[str]) -> Iterator[F
             yield STANDBY_NOT_CHECKED.finding(name, message, fix=(STANDBY_NOT_CHECKED.fix[0], _START_ELSEWHERE))
 
 
-def start_findings(facts: ClusterFacts, vmids: Collection[int], *, unread_is_note: bool = False) -> Iterator[Finding]:
+def start_findings(facts: Cluster, vmids: Collection[int], *, unread_is_note: bool = False) -> Iterator[Finding]:
     """Yield why the standbys forbid a start of these guests. A guest that is held for the standby is not covered."""
     if not vmids:
         return
@@ -217,7 +217,7 @@ def start_findings(facts: ClusterFacts, vmids: Collection[int], *, unread_is_not
     yield from unread_findings(facts, as_note=unread_is_note)
 
 
-def both_sites_findings(facts: ClusterFacts, pairs: Iterable[InstancePair]) -> Iterator[Finding]:
+def both_sites_findings(facts: Cluster, pairs: Iterable[InstancePair]) -> Iterator[Finding]:
     """Yield the critical findings for guests that would run at both sites. The fix stops the outdated instances."""
     groups: dict[tuple[str, str, str], list[InstancePair]] = {}
     for pair in pairs:
@@ -261,7 +261,7 @@ def newer_copy_findings(pairs: Sequence[InstancePair]) -> Iterator[Finding]:
         )
 
 
-def _activity(guest: SiteGuest, site: ClusterFacts) -> str:
+def _activity(guest: SiteGuest, site: Cluster) -> str:
     if guest.running_on:
         return f"guest {guest.vmid} runs on {guest.running_on[0]}"
     how = "starts at boot or through HA" if guest.starts_itself else "would be started"

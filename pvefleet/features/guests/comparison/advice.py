@@ -10,14 +10,13 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.archive_configs import ArchiveConfig
 from pvefleet.facts.backup.backups import RestorePoint
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.comparison import disks
 from pvefleet.features.guests.comparison.model import Comparison, Difference, GuestVolume
 from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, newer_backup
 from pvefleet.features.guests.comparison.volumes import list_volumes, volume_key
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guests_by_vmid
 
 NOT_DESTROYED = "Unless destroyed on purpose after the configuration backup"
 """The condition of a restore after a rebuild. A destroyed guest looks like a guest that has lost its disks."""
@@ -25,12 +24,12 @@ _DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 _ON_OTHER_NODE = (Difference.DISK_ON_OTHER_NODE, Difference.NEWER_DISK)
 
 
-def fix_for(facts: ClusterFacts, comparison: Comparison, vmid: int) -> Fix:
+def fix_for(facts: Cluster, comparison: Comparison, vmid: int) -> Fix:
     """Return the way to the newest data of a VMID whose volumes or backups are unexplained."""
-    guest, point = guests_by_vmid(facts).get(vmid), newer_backup(facts, vmid)
+    guest, point = facts.guests_by_vmid.get(vmid), newer_backup(facts, vmid)
     found = [discrepancy for discrepancy in comparison.of(vmid) if discrepancy.volume]
     if guest and (node := _node_that_ran_last(facts, comparison, guest)):
-        if guest.ha_managed and not awaits_verification(facts, vmid):
+        if guest.ha_managed.is_yes and not awaits_verification(facts, vmid):
             # HA has moved the configuration, and must not find it on another node.
             return (pvefleet_step("List the recovery options", TaskCall("ha.recover", vmid, "--plan")),)
         return move_config(facts, guest, node)
@@ -49,7 +48,7 @@ def fix_for(facts: ClusterFacts, comparison: Comparison, vmid: int) -> Fix:
     return fix or _decide_manually(comparison, vmid, guest, point)
 
 
-def _node_that_ran_last(facts: ClusterFacts, comparison: Comparison, guest: Guest) -> str:
+def _node_that_ran_last(facts: Cluster, comparison: Comparison, guest: Guest) -> str:
     """Return the only other node with data of the guest, if the guest's own node has no local data of its own."""
     found = comparison.of(guest.vmid)
     nodes = {discrepancy.node for discrepancy in found if discrepancy.volume and discrepancy.kind in _ON_OTHER_NODE}
@@ -64,7 +63,7 @@ def _node_that_ran_last(facts: ClusterFacts, comparison: Comparison, guest: Gues
     return nodes.pop() if has_left and there.issuperset(volume.key for volume in own) else ""
 
 
-def move_config(facts: ClusterFacts, guest: Guest, node: str) -> Fix:
+def move_config(facts: Cluster, guest: Guest, node: str) -> Fix:
     """Return the fix for a guest whose configuration is on another node than *node*, on which it last ran."""
     owner = facts.find_node(guest.node)
     directory = _DIRECTORIES[guest.type]
@@ -77,14 +76,14 @@ def move_config(facts: ClusterFacts, guest: Guest, node: str) -> Fix:
     )
 
 
-def _continue_on(facts: ClusterFacts, vmid: int, node: str) -> NextStep:
+def _continue_on(facts: Cluster, vmid: int, node: str) -> NextStep:
     if awaits_verification(facts, vmid):
         return pvefleet_step("Then verify and release the guest", TaskCall("node.restore", node))
     return pvefleet_step("Then start the guest", TaskCall("guest.start", vmid))
 
 
 def _attach_disks(
-    facts: ClusterFacts, comparison: Comparison, guest: Guest, point: RestorePoint, archive: ArchiveConfig
+    facts: Cluster, comparison: Comparison, guest: Guest, point: RestorePoint, archive: ArchiveConfig
 ) -> Fix:
     """Return the fix that gives the guest the disks of its newer backup, if that explains every volume."""
     if guest.conf is None or disks.is_other_guest(guest, archive):
@@ -122,9 +121,7 @@ def _attach_disks(
     )
 
 
-def _create_config(
-    facts: ClusterFacts, volumes: Sequence[GuestVolume], point: RestorePoint, archive: ArchiveConfig
-) -> Fix:
+def _create_config(facts: Cluster, volumes: Sequence[GuestVolume], point: RestorePoint, archive: ArchiveConfig) -> Fix:
     """Return the fix that takes the configuration from the backup, if it has exactly the volumes that exist."""
     local = [volume for volume in volumes if not volume.is_shared]
     nodes = {volume.node for volume in local if not volume.is_unchanged_replica}

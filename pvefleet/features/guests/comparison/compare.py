@@ -12,7 +12,6 @@ from dataclasses import replace
 
 from pvefleet.facts.backup.backups import BACKUP_LIST, RestorePoint
 from pvefleet.facts.backup.node_restore import REBUILD
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -31,9 +30,8 @@ from pvefleet.features.guests.comparison.staleness import (
 from pvefleet.features.guests.comparison.volumes import VolumeListing, list_volumes
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.membership import membership
-from pvefleet.model.nodes.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.nodes.outside_hosts import STANDING_DESCRIPTIONS
 
 INSTANCE_READS: frozenset[Section] = frozenset({GUESTS, GUEST_CONFIGS, HELD_GUESTS})
 """The sections with which the running instances are compared."""
@@ -43,7 +41,7 @@ READS = VOLUME_READS | {BACKUP_LIST}
 """The sections for the whole comparison. Listing the backups is too slow for a gate."""
 
 
-def compare_with_config(facts: ClusterFacts, *, archives: Archives | None = None) -> Comparison:
+def compare_with_config(facts: Cluster, *, archives: Archives | None = None) -> Comparison:
     """Return what the guest configurations do not explain, and what could not be read.
 
     Args:
@@ -56,15 +54,15 @@ def compare_with_config(facts: ClusterFacts, *, archives: Archives | None = None
     return replace(found, by_vmid=by_vmid, archives=archives)
 
 
-def backups_to_read(facts: ClusterFacts) -> list[RestorePoint]:
+def backups_to_read(facts: Cluster) -> list[RestorePoint]:
     """Return the backups whose configuration is newer than that in /etc/pve. *facts* must hold READS."""
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     vmids = (vmid for vmid in listed_backups(facts).by_vmid if vmid not in guests or is_from_rebuild(facts, vmid))
     return [point for vmid in vmids if (point := newer_backup(facts, vmid))]
 
 
 @cached_per_facts
-def _without_archives(facts: ClusterFacts) -> Comparison:
+def _without_archives(facts: Cluster) -> Comparison:
     has_volumes = all(GUEST_VOLUMES in node.sections for node in facts.nodes)
     listing = list_volumes(facts) if has_volumes else VolumeListing({}, ())
     doubts = [*_unread_nodes(facts), *_unread_configs(facts), *listing.doubts]
@@ -84,10 +82,10 @@ def _by_vmid(discrepancies: list[Discrepancy]) -> Mapping[int, tuple[Discrepancy
     return {vmid: tuple(by_vmid[vmid]) for vmid in sorted(by_vmid)}
 
 
-def _compare_data(facts: ClusterFacts, listing: VolumeListing) -> Iterator[Discrepancy]:
-    if not guest_inventory(facts).known:
+def _compare_data(facts: Cluster, listing: VolumeListing) -> Iterator[Discrepancy]:
+    if not facts.guest_inventory.known:
         return
-    guests, held = guests_by_vmid(facts), held_guests(facts).or_else({})
+    guests, held = facts.guests_by_vmid, held_guests(facts).or_else({})
     for vmid in {*listing.by_vmid, *listed_backups(facts).by_vmid}:
         guest, volumes = guests.get(vmid), listing.by_vmid.get(vmid, ())
         if vmid in held and not (held[vmid].released or held[vmid].site or awaits_verification(facts, vmid)):
@@ -95,13 +93,15 @@ def _compare_data(facts: ClusterFacts, listing: VolumeListing) -> Iterator[Discr
         if guest is None:
             yield from disks.data_without_config(facts, vmid, volumes)
         # A task creates volumes before it records them.
-        elif guest.conf and not guest.outside and (not guest.has_running_task or awaits_verification(facts, vmid)):
+        elif (
+            guest.conf and not guest.outside and (not guest.has_running_task.is_yes or awaits_verification(facts, vmid))
+        ):
             yield from disks.unexplained_volumes(facts, guest, volumes)
 
 
-def _compare_archives(facts: ClusterFacts, archives: Archives) -> Iterator[Discrepancy]:
+def _compare_archives(facts: Cluster, archives: Archives) -> Iterator[Discrepancy]:
     for point in backups_to_read(facts):
-        guest, seen = guests_by_vmid(facts).get(point.vmid), archives.get(point.volid)
+        guest, seen = facts.guests_by_vmid.get(point.vmid), archives.get(point.volid)
         if guest is None or guest.conf is None:
             continue
         if seen and seen.or_none:
@@ -112,17 +112,17 @@ def _compare_archives(facts: ClusterFacts, archives: Archives) -> Iterator[Discr
             yield Discrepancy(point.vmid, Difference.NEWER_CONFIG, reason, point.nodes[0], volume=point.volid)
 
 
-def _instances(facts: ClusterFacts) -> Mapping[int, tuple[Instance, ...]]:
-    outside, found = hosts_outside_cluster(facts), dict[int, tuple[Instance, ...]]()
+def _instances(facts: Cluster) -> Mapping[int, tuple[Instance, ...]]:
+    outside, found = facts.outside_hosts, dict[int, tuple[Instance, ...]]()
     for node in facts.responding_nodes:
-        processes = node[GUESTS].processes.or_none
+        processes = node.guest_processes.or_none
         for vmid in processes.with_process if processes else ():
             found[vmid] = (*found.get(vmid, ()), Instance(vmid, node.name, node.name in outside))
     return found
 
 
-def _second_instances(facts: ClusterFacts) -> Iterator[Discrepancy]:
-    inventory, guests = guest_inventory(facts), guests_by_vmid(facts)
+def _second_instances(facts: Cluster) -> Iterator[Discrepancy]:
+    inventory, guests = facts.guest_inventory, facts.guests_by_vmid
     running = {(vmid, node) for vmid, nodes in inventory.running_twice for node in nodes}
     for vmid, node in sorted(running.union(inventory.running_unowned)):
         if vmid not in guests or guests[vmid].node != node:
@@ -132,9 +132,9 @@ def _second_instances(facts: ClusterFacts) -> Iterator[Discrepancy]:
         yield Discrepancy(pair.original.vmid, kind, pair.description, cluster=pair.standby.cluster)
 
 
-def _unread_nodes(facts: ClusterFacts) -> Iterator[Doubt]:
+def _unread_nodes(facts: Cluster) -> Iterator[Doubt]:
     """Yield the nodes that may have a guest's volumes or run it, although no listing shows that."""
-    outside, peers = hosts_outside_cluster(facts), {peer.name for peer in membership(facts).peers}
+    outside, peers = facts.outside_hosts, {peer.name for peer in facts.membership.peers}
     for name in sorted(peers.difference(node.name for node in facts.nodes)):
         yield Doubt(name, f"{name} was not read, because it is not in hosts.toml", name)
     for node in facts.nodes:
@@ -143,12 +143,12 @@ def _unread_nodes(facts: ClusterFacts) -> Iterator[Doubt]:
                 yield Doubt(node.name, f"{node.name} is unreachable", node.name)
         elif node.name in outside and node.name in peers:
             yield Doubt(node.name, f"{node.name} {STANDING_DESCRIPTIONS[outside[node.name]]}", node.name)
-        elif node.has(GUESTS) and not node[GUESTS].processes.is_read:
+        elif node.has(GUESTS) and not node.guest_processes.is_read:
             yield Doubt(node.name, f"the running guests on {node.name} could not be read", node.name)
 
 
-def _unread_configs(facts: ClusterFacts) -> Iterator[Doubt]:
-    if not guest_inventory(facts).known:
+def _unread_configs(facts: Cluster) -> Iterator[Doubt]:
+    if not facts.guest_inventory.known:
         yield Doubt("/etc/pve", "the guests could not be listed")
     seen = [found for node in facts.responding_nodes if (found := node.get(REBUILD))]
     if seen and all(found.problem for found in seen):

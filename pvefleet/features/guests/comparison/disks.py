@@ -8,7 +8,6 @@ from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
 from pvefleet.facts.backup.archive_configs import ArchiveConfig, ArchiveDisk, DiskContent
 from pvefleet.facts.backup.backups import RestorePoint
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup.restore_tests import guest_identity
 from pvefleet.features.guests.comparison.model import Difference, Discrepancy, GuestVolume
 from pvefleet.features.guests.comparison.staleness import (
@@ -20,25 +19,24 @@ from pvefleet.features.guests.comparison.staleness import (
 from pvefleet.features.guests.comparison.volumes import VolumeKey, list_volumes, referenced_keys, volume_key
 from pvefleet.features.guests.volume_users import users_of
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.volumes import disk_volumes, first_volume
 
 
-def storages_of(facts: ClusterFacts) -> Mapping[str, Storage]:
+def storages_of(facts: Cluster) -> Mapping[str, Storage]:
     """Return the storages by ID; none if storage.cfg was not read."""
-    return replication_view(facts).storages.or_else({})
+    return facts.storages.or_else({})
 
 
 @cached_per_facts
-def configured_keys(facts: ClusterFacts, vmid: int) -> set[VolumeKey]:
+def configured_keys(facts: Cluster, vmid: int) -> set[VolumeKey]:
     """Return the volumes that the configuration of a guest refers to."""
-    conf = guests_by_vmid(facts)[vmid].conf
+    conf = facts.guests_by_vmid[vmid].conf
     return referenced_keys(conf, storages_of(facts)) if conf else set()
 
 
-def _is_in_use(facts: ClusterFacts, volume: GuestVolume) -> bool:
+def _is_in_use(facts: Cluster, volume: GuestVolume) -> bool:
     """Check whether any guest that can reach the volume refers to it."""
     for user in users_of(facts, volume.volid):
         keys = configured_keys(facts, user.vmid)
@@ -56,7 +54,7 @@ def _is_contained(copy: GuestVolume, own: GuestVolume) -> bool:
     return copy.snapshots[-1] in own.snapshots or (copy.key == own.key and 0 < copy.replicated_at < own.replicated_at)
 
 
-def missing_disks(facts: ClusterFacts, guest: Guest, volumes: Sequence[GuestVolume]) -> set[VolumeKey]:
+def missing_disks(facts: Cluster, guest: Guest, volumes: Sequence[GuestVolume]) -> set[VolumeKey]:
     """Return the guest's attached disks that are known not to exist on its node."""
     complete, volids = list_volumes(facts).complete, disk_volumes(guest.conf) if guest.conf else ()
     known = (volid for volid in volids if f"-{guest.vmid}-" in volid and (guest.node, volid.split(":")[0]) in complete)
@@ -64,9 +62,9 @@ def missing_disks(facts: ClusterFacts, guest: Guest, volumes: Sequence[GuestVolu
     return {volume_key(volid, storages_of(facts)) for volid in known} - present
 
 
-def unexplained_volumes(facts: ClusterFacts, guest: Guest, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
+def unexplained_volumes(facts: Cluster, guest: Guest, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
     """Yield a discrepancy for each of the guest's *volumes* that no configuration explains."""
-    is_held, jobs = awaits_verification(facts, guest.vmid), replication_view(facts).jobs_of(guest.vmid)
+    is_held, jobs = awaits_verification(facts, guest.vmid), facts.replication.jobs_of(guest.vmid)
     own = {volume.key: volume for volume in volumes if volume.is_visible_on(guest.node)}
     peers = {node for job in jobs for node in (job.source, job.target)}
     for volume in volumes:
@@ -99,7 +97,7 @@ def unexplained_volumes(facts: ClusterFacts, guest: Guest, volumes: Sequence[Gue
         yield Discrepancy(guest.vmid, kind, description, volume.node, volume=volume.volid, is_leftover=is_leftover)
 
 
-def data_without_config(facts: ClusterFacts, vmid: int, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
+def data_without_config(facts: Cluster, vmid: int, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
     """Yield the volumes of a VMID that has no configuration, or else its newest backup."""
     rebuild, newer = recent_rebuild(facts), newer_backup(facts, vmid)
     unused = [volume for volume in volumes if not users_of(facts, volume.volid)]
@@ -132,7 +130,7 @@ def volume_disks(archive: ArchiveConfig) -> list[ArchiveDisk]:
     return [disk for disk in archive.disks if disk.storage and disk.content is not DiskContent.CLOUD_INIT]
 
 
-def changed_disks(facts: ClusterFacts, conf: GuestConf, archive: ArchiveConfig) -> list[ArchiveDisk]:
+def changed_disks(facts: Cluster, conf: GuestConf, archive: ArchiveConfig) -> list[ArchiveDisk]:
     """Return the disks of a backup's configuration that *conf* has not attached, under any option."""
     storages = storages_of(facts)
     attached = {volume_key(volid, storages) for volid in disk_volumes(conf)}
@@ -149,7 +147,7 @@ def is_other_guest(guest: Guest, archive: ArchiveConfig) -> bool:
 
 
 def newer_config(
-    facts: ClusterFacts, guest: Guest, conf: GuestConf, point: RestorePoint, archive: ArchiveConfig
+    facts: Cluster, guest: Guest, conf: GuestConf, point: RestorePoint, archive: ArchiveConfig
 ) -> Iterator[Discrepancy]:
     """Yield how the configuration in the newer backup *point* differs from *conf* in its identity or its disks."""
     descriptions = []

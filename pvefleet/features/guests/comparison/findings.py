@@ -14,22 +14,20 @@ from pvefleet.core.findings.unexplained_data import (
     UNEXPLAINED_DISKS,
 )
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.comparison.advice import fix_for
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.model import Comparison, Difference, Doubt
 from pvefleet.features.guests.comparison.staleness import recent_rebuild
 from pvefleet.features.guests.findings import guest_findings
 from pvefleet.features.reporting.fields import cluster_name
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 
 _INSTANCE_CODES = (RUNS_ON_SEVERAL_NODES, GUEST_RUNS_OUTSIDE_CLUSTER, RUNS_WITHOUT_CONF)
 _MAX_EVIDENCE = 20
 
 
 def discrepancy_findings(
-    facts: ClusterFacts, comparison: Comparison, vmids: Collection[int] | None = None
+    facts: Cluster, comparison: Comparison, vmids: Collection[int] | None = None
 ) -> Iterator[Finding]:
     """Yield the findings about these VMIDs, or about all. Other clusters have findings of their own."""
     selected = [vmid for vmid in comparison.by_vmid if vmids is None or vmid in vmids]
@@ -39,18 +37,18 @@ def discrepancy_findings(
         if any(found.kind is Difference.SECOND_INSTANCE and not found.cluster for found in comparison.of(vmid))
     }
     if twice:
-        inventory = guest_inventory(facts)
-        findings = guest_findings(facts, membership(facts), inventory, inventory.guests)
+        inventory = facts.guest_inventory
+        findings = guest_findings(facts, facts.membership, inventory, inventory.guests)
         yield from (finding for finding in findings if finding.code in _INSTANCE_CODES and finding.subject in twice)
     yield from filter(None, (data_finding(facts, comparison, vmid) for vmid in selected))
 
 
-def data_finding(facts: ClusterFacts, comparison: Comparison, vmid: int) -> Finding | None:
+def data_finding(facts: Cluster, comparison: Comparison, vmid: int) -> Finding | None:
     """Return the finding for the unexplained volumes and backups of a VMID, if it has any."""
     found = [discrepancy for discrepancy in comparison.of(vmid) if discrepancy.volume]
     if not found:
         return None
-    if vmid in guests_by_vmid(facts):
+    if vmid in facts.guests_by_vmid:
         kind, message = UNEXPLAINED_DISKS, f"the configuration of guest {vmid} does not match its disks"
     else:
         data = "backups" if found[0].kind is Difference.ONLY_BACKUPS else "volumes"
@@ -69,7 +67,7 @@ def doubt_findings(doubts: Iterable[Doubt]) -> Iterator[Finding]:
         yield DATA_NOT_COMPARED.finding(subject, f"{subject} may have newer data of the guests", evidence)
 
 
-def unexplained_data_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def unexplained_data_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield the findings of ``cluster.check``. Other checks report second instances and unreachable nodes."""
     comparison, cluster = compare_with_config(facts), cluster_name(facts) or "cluster"
     yield from filter(None, (data_finding(facts, comparison, vmid) for vmid in comparison.by_vmid))

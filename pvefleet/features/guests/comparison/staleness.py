@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pvefleet.facts.backup.backups import BACKUP_LIST, RESTORE_POINTS, RestorePoint
 from pvefleet.facts.backup.node_restore import REBUILD, Rebuild
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup.restore_points import RestorePoints, cluster_nodes, restore_points
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 
 HOLDER = "node.restore"
 """The holder of guests whose disks are not verified. A repair of the database from a backup uses it too."""
@@ -15,19 +15,19 @@ _RECENT_SECONDS = 30 * 86400
 
 
 @cached_per_facts
-def last_rebuild(facts: ClusterFacts) -> Rebuild | None:
+def last_rebuild(facts: Cluster) -> Rebuild | None:
     """Return when /etc/pve was last rebuilt from a backup; None if it never was, or if no node has read that."""
     copies = (seen.or_none for node in cluster_nodes(facts) if (seen := node.get(REBUILD)))
     return next(filter(None, copies), None)
 
 
-def awaits_verification(facts: ClusterFacts, vmid: int) -> bool:
+def awaits_verification(facts: Cluster, vmid: int) -> bool:
     """Return whether the guest is held until its disks are verified."""
     held = held_guests(facts).or_else({}).get(vmid)
     return held is not None and held.by == HOLDER and not (held.released or held.site)
 
 
-def is_from_rebuild(facts: ClusterFacts, vmid: int) -> bool:
+def is_from_rebuild(facts: Cluster, vmid: int) -> bool:
     """Return whether the guest has been held since its configuration came from a backup of all /etc/pve."""
     rebuild, held = last_rebuild(facts), held_guests(facts).or_else({})
     if rebuild is None or not awaits_verification(facts, vmid):
@@ -36,7 +36,7 @@ def is_from_rebuild(facts: ClusterFacts, vmid: int) -> bool:
 
 
 @cached_per_facts
-def recent_rebuild(facts: ClusterFacts) -> Rebuild | None:
+def recent_rebuild(facts: Cluster) -> Rebuild | None:
     """Return the last rebuild if a guest is still held since then, or if it is less than 30 days old."""
     rebuild = last_rebuild(facts)
     if rebuild is None:
@@ -44,18 +44,18 @@ def recent_rebuild(facts: ClusterFacts) -> Rebuild | None:
     return rebuild if is_recent(facts, rebuild.time) or holds_rebuilt_guests(facts) else None
 
 
-def holds_rebuilt_guests(facts: ClusterFacts) -> bool:
+def holds_rebuilt_guests(facts: Cluster) -> bool:
     """Return whether any guest has been held since the last rebuild."""
     return any(is_from_rebuild(facts, vmid) for vmid in held_guests(facts).value)
 
 
-def is_recent(facts: ClusterFacts, time: int) -> bool:
+def is_recent(facts: Cluster, time: int) -> bool:
     """Return whether *time* is less than 30 days ago by the nodes' clocks."""
     clocks = [node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none]
     return min(clocks, default=time) - time < _RECENT_SECONDS
 
 
-def listed_backups(facts: ClusterFacts) -> RestorePoints:
+def listed_backups(facts: Cluster) -> RestorePoints:
     """Return the backups that the poll has listed; none if it requested no listing."""
     for scope in (RESTORE_POINTS, BACKUP_LIST):
         if all(scope in node.sections for node in facts.nodes):
@@ -63,7 +63,7 @@ def listed_backups(facts: ClusterFacts) -> RestorePoints:
     return RestorePoints({})
 
 
-def newer_backup(facts: ClusterFacts, vmid: int) -> RestorePoint | None:
+def newer_backup(facts: Cluster, vmid: int) -> RestorePoint | None:
     """Return the newest usable backup of a VMID if it was taken between the configuration backup and the rebuild."""
     rebuild = recent_rebuild(facts)
     newest = next((point for point in listed_backups(facts).by_vmid.get(vmid, ()) if point.is_usable), None)

@@ -11,29 +11,27 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.unexplained_data import DATA_WITHOUT_CONFIG
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.owed_starts import OwedStart
 from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.comparison.staleness import is_recent
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.membership import quorate_nodes
+from pvefleet.model.cluster import Cluster
 
 _GIVE_UP = pvefleet_step(
     "stop reporting it here", TaskCall("guest.start {subject} --discard"), condition="If the guest is no longer needed"
 )
 
 
-def owed_without_config(facts: ClusterFacts) -> Mapping[int, OwedStart]:
+def owed_without_config(facts: Cluster) -> Mapping[int, OwedStart]:
     """Return the recorded VMIDs that are known to have no configuration yet."""
     recorded = owed.recorded_starts(facts).or_else({}).values()
     entries = [entry for entry in recorded if entry.event == owed.WITHOUT_CONFIG]
-    if not entries or not guest_inventory(facts).known:
+    if not entries or not facts.guest_inventory.known:
         return {}
-    return {entry.vmid: entry for entry in entries if entry.vmid not in guests_by_vmid(facts)}
+    return {entry.vmid: entry for entry in entries if entry.vmid not in facts.guests_by_vmid}
 
 
-def recorded_data_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def recorded_data_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each recorded VMID, unless the report lists the volumes itself."""
     if all(GUEST_VOLUMES in node.sections for node in facts.nodes):
         return
@@ -45,5 +43,5 @@ def recorded_data_findings(facts: ClusterFacts) -> Iterator[Finding]:
                 f"guest {vmid} has no configuration, although {entry.by} has found its volumes or backups",
                 fix=(*DATA_WITHOUT_CONFIG.fix, _GIVE_UP),
                 affected=(vmid,),
-                node=(quorate_nodes(facts) or facts.responding_nodes)[0].name,
+                node=(facts.quorate_nodes or facts.responding_nodes)[0].name,
             )

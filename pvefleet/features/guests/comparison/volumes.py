@@ -10,7 +10,6 @@ from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.naming import format_of
 from pvefleet.core.storage.types import Backend, backend_of, content_key, is_local_zfs, is_option_on, is_shared
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests.backup.restore_points import cluster_nodes
@@ -18,7 +17,8 @@ from pvefleet.features.guests.comparison.model import Doubt, GuestVolume
 from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.volume_users import disk_name
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.target_only import read_pool
 from pvefleet.model.replicas.unavailable_pools import unavailable_pool
 from pvefleet.model.replicas.volumes import first_volume, is_volume
@@ -61,9 +61,9 @@ def referenced_keys(conf: GuestConf, storages: Mapping[str, Storage]) -> set[Vol
 
 
 @cached_per_facts
-def list_volumes(facts: ClusterFacts) -> VolumeListing:
+def list_volumes(facts: Cluster) -> VolumeListing:
     """Return the disks on the responding members. *facts* must hold GUEST_VOLUMES and REPLICATION_CONFIG."""
-    storages = replication_view(facts).storages.or_none
+    storages = facts.storages.or_none
     if storages is None:
         return VolumeListing({}, (Doubt("storage.cfg", "storage.cfg could not be read"),))
     found: dict[tuple[str, VolumeKey], GuestVolume] = {}
@@ -90,7 +90,7 @@ def list_volumes(facts: ClusterFacts) -> VolumeListing:
     )
 
 
-def _zfs_volumes(node: NodeFacts, storages: Mapping[str, Storage]) -> Iterator[_Item]:
+def _zfs_volumes(node: ClusterNode, storages: Mapping[str, Storage]) -> Iterator[_Item]:
     own = [
         storage
         for storage in storages.values()
@@ -126,7 +126,7 @@ def _zfs_volumes(node: NodeFacts, storages: Mapping[str, Storage]) -> Iterator[_
             )
 
 
-def _other_volumes(node: NodeFacts, storages: Mapping[str, Storage]) -> Iterator[_Item]:
+def _other_volumes(node: ClusterNode, storages: Mapping[str, Storage]) -> Iterator[_Item]:
     listings = node[GUEST_VOLUMES].storages.or_none
     if listings is None:
         yield Doubt(node.name, f"the storages of {node.name} could not be listed", node.name)

@@ -14,13 +14,12 @@ from pvefleet.core.findings.guests import (
     STALE_GUEST_LOCK,
 )
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import is_onboot
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.features.guests.locks.kinds import HIBERNATED, UNFINISHED, needs_rollback, unlock_advice
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 _SNAPSHOT_LOCKS = frozenset({"snapshot", "snapshot-delete"})
@@ -31,9 +30,9 @@ _UNLOCK_AND_ROLL_BACK = (
 )
 
 
-def lock_findings(facts: ClusterFacts, guest: Guest) -> Iterator[Finding]:
+def lock_findings(facts: Cluster, guest: Guest) -> Iterator[Finding]:
     """Yield findings for the guest's lock and incomplete snapshots, unless a task is working on the guest."""
-    if guest.has_running_task:
+    if guest.has_running_task.is_yes:
         return
     incomplete = [snapshot for snapshot in guest.conf.snapshots if snapshot.snapstate] if guest.conf else []
     # With an incomplete snapshot, the snapshot is the cause, and its finding mentions the lock.
@@ -43,8 +42,8 @@ def lock_findings(facts: ClusterFacts, guest: Guest) -> Iterator[Finding]:
         yield _snapshot_finding(with_advice_facts(facts), guest, snapshot)
 
 
-def _lock_finding(facts: ClusterFacts, guest: Guest) -> Finding:
-    if guest.has_running_task is None and not guest.owner_down:
+def _lock_finding(facts: Cluster, guest: Guest) -> Finding:
+    if guest.has_running_task.is_unknown and not guest.owner_down:
         message = f"guest {guest.vmid} is locked ({guest.lock}), and it is unknown whether the task is still running"
         return LOCK_MAY_BE_IN_USE.finding(str(guest.vmid), message, node=guest.node)
     message = f"guest {guest.vmid} is locked ({guest.lock}), but {_why_stale(guest)}"
@@ -58,7 +57,7 @@ def _lock_finding(facts: ClusterFacts, guest: Guest) -> Finding:
     return STALE_GUEST_LOCK.finding(str(guest.vmid), message, fix=fix, node=guest.node)
 
 
-def _repeat_rollback(facts: ClusterFacts, guest: Guest) -> NextStep:
+def _repeat_rollback(facts: Cluster, guest: Guest) -> NextStep:
     """Return the step that rolls back again. Removing only the lock would hide that the guest is not repaired."""
     snapshots = guest.conf.snapshots if guest.conf else ()
     if len(snapshots) > 1 and all(snapshot.snaptime is None for snapshot in snapshots):
@@ -71,10 +70,10 @@ def _repeat_rollback(facts: ClusterFacts, guest: Guest) -> NextStep:
     return pvefleet_step("", command, condition="To roll back to the newest snapshot, which also removes the lock")
 
 
-def _snapshot_finding(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Finding:
+def _snapshot_finding(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Finding:
     subject = f"{guest.vmid}/{snapshot.name}"
     evidence = [f"snapstate: {snapshot.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
-    if guest.has_running_task is None and not guest.owner_down:
+    if guest.has_running_task.is_unknown and not guest.owner_down:
         message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete; its task may still be running"
         return SNAPSHOT_MAY_BE_INCOMPLETE.finding(
             subject, message, evidence, guest=guest.vmid, snapshot=snapshot.name, node=guest.node
@@ -96,15 +95,15 @@ def _why_stale(guest: Guest) -> str:
     return f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
 
 
-def _starts_at_boot(facts: ClusterFacts, guest: Guest) -> bool:
-    is_exempt = guest.ha_managed is not False or guest.vmid in held_guests(facts).or_else(())
+def _starts_at_boot(facts: Cluster, guest: Guest) -> bool:
+    is_exempt = not guest.ha_managed.is_no or guest.vmid in held_guests(facts).or_else(())
     return guest.conf is not None and is_onboot(dict(guest.conf.options)) and not is_exempt
 
 
-def _then_start(facts: ClusterFacts, guest: Guest) -> Fix:
+def _then_start(facts: Cluster, guest: Guest) -> Fix:
     """Return the end of the fix for a locked onboot guest that is stopped, unless its disks may be unusable."""
     node = facts.responding_node(guest.node)
-    processes = node[GUESTS].processes.or_none if node else None
+    processes = node.guest_processes.or_none if node else None
     if node is None or (processes and guest.vmid in processes.running) or not _starts_at_boot(facts, guest):
         return ()
     if guest.lock in ("", HIBERNATED, *UNFINISHED) or needs_rollback(guest):

@@ -7,13 +7,11 @@ from dataclasses import dataclass
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.findings.snapshots import ROLLBACK_INTERRUPTED
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.advice.prerequisites import missing_nodes, return_of_nodes
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.inventory import running_tasks
-from pvefleet.model.membership import membership
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.model.quorum.expected_votes import offline_nodes
 
 HIBERNATED = "suspended"
@@ -56,10 +54,10 @@ class UnlockAdvice:
         return f"{f'{self.conjunction} {self.condition}, ' if self.condition else ''}unlock it: {self.command}"
 
 
-def possible_task_nodes(facts: ClusterFacts, owner: str) -> list[str]:
+def possible_task_nodes(facts: Cluster, owner: str) -> list[str]:
     """Return the nodes of the owner's cluster, including those that are missing in hosts.toml."""
-    outside = hosts_outside_cluster(facts)
-    names = [*(node.name for node in facts.nodes), *(peer.name for peer in membership(facts).peers)]
+    outside = facts.outside_hosts
+    names = [*(node.name for node in facts.nodes), *(peer.name for peer in facts.membership.peers)]
     return [owner] if owner in outside else [name for name in dict.fromkeys(names) if name not in outside]
 
 
@@ -68,7 +66,7 @@ def needs_rollback(guest: Guest) -> bool:
     return guest.lock == "rollback" and bool(guest.conf and guest.conf.snapshots)
 
 
-def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
+def unlock_advice(facts: Cluster, guest: Guest) -> UnlockAdvice:
     """Return how to unlock a guest, and which nodes must respond first."""
     read = {node.name for node in facts.responding_nodes if running_tasks(node) is not None}
     unread = [name for name in possible_task_nodes(facts, guest.node) if name not in read]

@@ -12,16 +12,15 @@ from collections.abc import Iterator, Mapping
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import HOST_TUNING_NOT_CHECKED
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.node_fit import needs_of
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 
 
-def host_tuning_findings(facts: ClusterFacts, targets: Mapping[int, str]) -> Iterator[Finding]:
+def host_tuning_findings(facts: Cluster, targets: Mapping[int, str]) -> Iterator[Finding]:
     """Yield a note for each node that receives a VM with such settings. *targets* has each moving guest's node."""
     by_node: dict[str, list[Needs]] = defaultdict(list)
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         if targets.get(guest.vmid) and isinstance(needs := needs_of(facts, guest), Needs) and needs.host_tuning:
             by_node[targets[guest.vmid]].append(needs)
     for node, vms in sorted(by_node.items()):

@@ -15,7 +15,6 @@ from dataclasses import dataclass, field, replace
 
 from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import Version, pinned_version
 from pvefleet.facts.pve.node_logins import MIGRATION, REPLICATION
 from pvefleet.features.guests.needs import MappedDevice, NeededFile, Needs, needs_from_config, passthrough_devices
@@ -34,11 +33,11 @@ from pvefleet.features.guests.placement.volume_fit import (
 )
 from pvefleet.features.guests.replicas.state import replica_of
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.identity import guest_uid
-from pvefleet.model.guests.inventory import guest_inventory
 from pvefleet.model.nodes.releases import GUEST_IDENTITIES_SINCE, dotted, release_of
-from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.unconfigured import unconfigured_disk_finding
 from pvefleet.model.replicas.volumes import split_properties
 
@@ -63,7 +62,7 @@ def can_start(guest: Needs, node: TargetNode) -> Fit:
     return node.fits[key]
 
 
-def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = True) -> Fit:
+def can_recover(facts: Cluster, guest: Guest, node: str, *, starts: bool = True) -> Fit:
     """Check that the guest starts on *node* after its own node has failed. Its local disks need a replication job.
 
     A guest that stays off (*starts* is false) needs nothing until it is started.
@@ -75,7 +74,7 @@ def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = 
         return Fit(doubts=(wanted,))
     reasons: list[Obstacle | Doubt] = [Obstacle(why) for why in wanted.node_bound]
     job, target = _index(facts).jobs.get((guest.vmid, node)), target_node(facts, node)
-    replication = replication_view(facts)
+    replication = facts.replication
     if wanted.disks and replication.file is None:
         reasons.append(Doubt(node, "replication.cfg", essential=True))
     elif wanted.disks and (job is None or job.remove_job):
@@ -86,7 +85,7 @@ def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = 
 
 
 def can_migrate(
-    facts: ClusterFacts,
+    facts: Cluster,
     guest: Guest,
     node: str,
     *,
@@ -103,7 +102,7 @@ def can_migrate(
         runs: treat the guest as running even if it is stopped now, because HA is about to start it.
         storage_map: the storages that receive the local volumes.
     """
-    wanted, replication = needs_of(facts, guest), replication_view(facts)
+    wanted, replication = needs_of(facts, guest), facts.replication
     if isinstance(wanted, Doubt):
         return Fit(doubts=(wanted,))
     if (wanted.disks or wanted.node_bound) and replication.file is None:
@@ -120,7 +119,7 @@ def can_migrate(
     if guest.type == "qemu":
         reasons += _device_reasons(migrating, target, by_ha=by_ha)
     # pvefleet removes such images before its own migrations. A migration in progress has just copied its image.
-    if by_ha and not (guest.lock or guest.has_running_task):
+    if by_ha and not (guest.lock or guest.has_running_task.is_yes):
         reasons += old_image_obstacles(facts, guest, node)
     if (here := node_storages(facts, guest.node)) and (there := node_storages(facts, node)):
         reasons += volume_reasons(migrating, (here, there), target)
@@ -136,7 +135,7 @@ def can_migrate(
     return Fit.of(reasons)
 
 
-def migrating_guest(facts: ClusterFacts, guest: Guest, node: str, *, live: bool) -> MigratingGuest:
+def migrating_guest(facts: Cluster, guest: Guest, node: str, *, live: bool) -> MigratingGuest:
     """Return a guest whose configuration was read, with its replication job to *node* and its linked clones."""
     assert guest.conf is not None
     index = _index(facts)
@@ -145,9 +144,9 @@ def migrating_guest(facts: ClusterFacts, guest: Guest, node: str, *, live: bool)
     return MigratingGuest(guest.vmid, guest.type, guest.conf, live, job.id if job else "", tuple(clones))
 
 
-def needs_of(facts: ClusterFacts, guest: Guest) -> Needs | Doubt:
+def needs_of(facts: Cluster, guest: Guest) -> Needs | Doubt:
     """Return what the guest needs, or the source without which that is unknown."""
-    storages = replication_view(facts).storages.or_none
+    storages = facts.storages.or_none
     if guest.conf is None:
         problem = f" ({guest.problem})" if guest.problem else ""
         return Doubt(guest.node, f"the configuration of guest {guest.vmid}{problem}", essential=True)
@@ -176,10 +175,10 @@ class _Index:
 
 
 @cached_per_facts
-def _index(facts: ClusterFacts) -> _Index:
-    replication = replication_view(facts)
+def _index(facts: Cluster) -> _Index:
+    replication = facts.replication
     clones: dict[tuple[int, str], list[int]] = defaultdict(list)
-    guests = guest_inventory(facts).guests
+    guests = facts.guests
     template_nodes = {guest.node for guest in guests if guest.is_template}
     for guest in guests:
         if guest.conf and guest.node in template_nodes:
@@ -189,7 +188,7 @@ def _index(facts: ClusterFacts) -> _Index:
     return _Index(jobs, clones, {guest.vmid: guest for guest in reversed(guests)})
 
 
-def _transfer_reasons(facts: ClusterFacts, guest: Guest, migrating: MigratingGuest, target: str) -> _Reasons:
+def _transfer_reasons(facts: Cluster, guest: Guest, migrating: MigratingGuest, target: str) -> _Reasons:
     """Check the migration network, that the guest's disks can be sent, and that none is left to be deleted."""
     for purpose in (MIGRATION, REPLICATION) if migrating.job else (MIGRATION,):
         yield from filter(None, (network_obstacle(facts, guest.node, target, purpose),))
@@ -200,7 +199,7 @@ def _transfer_reasons(facts: ClusterFacts, guest: Guest, migrating: MigratingGue
 
 
 @cached_per_facts
-def _disk_obstacles(facts: ClusterFacts, vmid: int, *, is_exported: bool) -> tuple[Obstacle, ...]:
+def _disk_obstacles(facts: Cluster, vmid: int, *, is_exported: bool) -> tuple[Obstacle, ...]:
     """Return the obstacles that do not depend on the target. An export takes a temporary snapshot."""
     guest = _index(facts).guests[vmid]
     # A running guest has its disks, and a listing can miss a disk that was added during the poll.
@@ -309,9 +308,7 @@ def _device_reasons(vm: MigratingGuest, target: TargetNode, *, by_ha: bool) -> _
             yield Obstacle(why, Need.DEVICE, (device.key,))
 
 
-def _identity_reasons(
-    facts: ClusterFacts, guest: MigratingGuest, source: str, target: str, *, running: bool
-) -> _Reasons:
+def _identity_reasons(facts: Cluster, guest: MigratingGuest, source: str, target: str, *, running: bool) -> _Reasons:
     """Check that the target keeps the guest's uid. A container gets one when its restart applies pending changes."""
     release = release_of(facts, target)
     if not () < release < GUEST_IDENTITIES_SINCE <= release_of(facts, source):

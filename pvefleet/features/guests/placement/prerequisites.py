@@ -12,7 +12,6 @@ from dataclasses import replace
 
 from pvefleet.core.advice import manual_step
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.node_logins import MIGRATION, REPLICATION
 from pvefleet.features.guests.backup.backups import disks_outside_backup
 from pvefleet.features.guests.needs import Needs
@@ -34,13 +33,13 @@ from pvefleet.features.guests.placement.volume_fit import (
     volume_obstacles,
 )
 from pvefleet.features.guests.storages import storages_of
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.replicas.jobs import JobPlace, replication_view
+from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.volumes import replicated_volumes
 
 
-def start_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:
+def start_obstacles(facts: Cluster, guest: Guest) -> Iterator[Obstacle]:
     """Yield why the guest does not start on its own node. Locks and quorum are checked by the gates of a start."""
     yield from volume_obstacles(facts, guest)
     needs = needs_of(facts, guest)
@@ -52,51 +51,51 @@ def start_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:
             yield with_remedy(facts, guest, guest.node, obstacle)
 
 
-def why_start_fails(facts: ClusterFacts, vmid: int) -> Obstacle | None:
+def why_start_fails(facts: Cluster, vmid: int) -> Obstacle | None:
     """Return the first of the :func:`start_obstacles` of a guest, if its configuration was read."""
-    guest = guests_by_vmid(facts).get(vmid)
+    guest = facts.guests_by_vmid.get(vmid)
     return next(start_obstacles(facts, guest), None) if guest else None
 
 
 def migration_obstacles(
-    facts: ClusterFacts, guest: Guest, target: str, storage_map: StorageMap = SAME_STORAGES, *, live: bool = True
+    facts: Cluster, guest: Guest, target: str, storage_map: StorageMap = SAME_STORAGES, *, live: bool = True
 ) -> Iterator[Obstacle]:
     """Yield why the guest does not migrate to *target*, or does not start there if it has arrived."""
     if guest.node == target:
         yield from start_obstacles(facts, guest)
         return
     yield from transfer_obstacles(facts, guest.node, target, MIGRATION)
-    fit = can_migrate(facts, guest, target, live=live, by_ha=bool(guest.ha_managed), storage_map=storage_map)
+    fit = can_migrate(facts, guest, target, live=live, by_ha=guest.ha_managed.is_yes, storage_map=storage_map)
     for obstacle in fit.obstacles:
         yield with_remedy(facts, guest, target, obstacle)
     if guest.conf and (job := migrating_guest(facts, guest, target, live=live).job):
         yield from replication_obstacles(facts, JobPlace(job, guest.node, target))
-    if guest.ha_managed and (guest.lock or guest.has_running_task):
+    if guest.ha_managed.is_yes and (guest.lock or guest.has_running_task.is_yes):
         # HA has started its next attempt, so can_migrate() has left these out.
         yield from old_image_obstacles(facts, guest, target)
 
 
-def migration_doubts(facts: ClusterFacts, targets: Mapping[int, str]) -> Iterator[Finding]:
+def migration_doubts(facts: Cluster, targets: Mapping[int, str]) -> Iterator[Finding]:
     """Yield a plan's notes about the settings and volumes that were not checked. *targets* are by VMID."""
     yield from host_tuning_findings(facts, targets)
-    stopped = (guest for guest in guest_inventory(facts).guests if guest.state is GuestState.STOPPED)
+    stopped = (guest for guest in facts.guests if guest.state is GuestState.STOPPED)
     yield from unlisted_storage_findings(facts, (guest for guest in stopped if guest.vmid in targets))
 
 
-def why_migration_fails(facts: ClusterFacts, vmid: int, targets: Iterable[str]) -> Obstacle | None:
+def why_migration_fails(facts: Cluster, vmid: int, targets: Iterable[str]) -> Obstacle | None:
     """Return the first of the :func:`migration_obstacles` of a guest for any of the *targets*."""
-    guest = guests_by_vmid(facts).get(vmid)
+    guest = facts.guests_by_vmid.get(vmid)
     if guest is None:
         return None
     return next((found for node in targets for found in migration_obstacles(facts, guest, node)), None)
 
 
-def replication_obstacles(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:
+def replication_obstacles(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]:
     """Yield why every run of a job fails."""
     yield from transfer_obstacles(facts, place.owner, place.target, REPLICATION)
     yield from job_storage_obstacles(facts, place)
     yield from replica_obstacles(facts, place)
-    owner = replication_view(facts).owners.get(place.owner)
+    owner = facts.replication.owners.get(place.owner)
     state = owner.states.get(place.key) if owner and owner.states else None
     # The size of the next stream is unknown, so only the last error shows that the stream does not fit.
     if state and re.search("cannot receive.*out of space", state.error or ""):
@@ -104,9 +103,9 @@ def replication_obstacles(facts: ClusterFacts, place: JobPlace) -> Iterator[Obst
         yield Obstacle(f"the pool on {place.target} has no space for the replica", fix=fix)
 
 
-def job_storage_obstacles(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:
+def job_storage_obstacles(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]:
     """Yield the replicated volumes whose storage is not enabled on both nodes, or whose base volume is missing."""
-    conf = replication_view(facts).configs.get(place.guest)
+    conf = facts.replication.configs.get(place.guest)
     for node in (place.owner, place.target):
         if conf and (storages := node_storages(facts, node)):
             for volume in replicated_volumes(place.guest, conf, storages.defined):
@@ -115,19 +114,19 @@ def job_storage_obstacles(facts: ClusterFacts, place: JobPlace) -> Iterator[Obst
     yield from missing_base_volumes(facts, place)
 
 
-def replica_obstacles(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:
+def replica_obstacles(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]:
     """Yield why a job that has failed cannot update its replica. A first run in progress has no snapshot yet."""
-    owner = replication_view(facts).owners.get(place.owner)
+    owner = facts.replication.owners.get(place.owner)
     state = owner.states.get(place.key) if owner and owner.states else None
     if owner and state and state.fail_count and owner.running is not None and place.key not in owner.running:
         yield from (Obstacle(found.message, fix=found.advice) for found in unusable_replica_findings(facts, place))
 
 
-def backup_obstacles(facts: ClusterFacts, guest: Guest, storage: str, error: str) -> Iterator[Obstacle]:
+def backup_obstacles(facts: Cluster, guest: Guest, storage: str, error: str) -> Iterator[Obstacle]:
     """Yield why every backup to *storage*, which is empty if unknown, fails as the last one did with *error*."""
     if storage and (storages := node_storages(facts, guest.node)) and storage in storages.defined:
         yield from filter(None, (storages.obstacle("the backup", storage, "backup"),))
-    if guest.lock and guest.has_running_task is False:
+    if guest.lock and guest.has_running_task.is_no:
         yield with_remedy(facts, guest, guest.node, Obstacle(f"the guest is locked ({guest.lock})", Need.LOCK))
     yield from volume_obstacles(facts, guest)
     if guest.type == "lxc":

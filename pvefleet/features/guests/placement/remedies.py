@@ -12,7 +12,6 @@ from shlex import quote
 
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.cpu_models import required_cpu_flags
 from pvefleet.features.guests.locks.kinds import HIBERNATED, unlock_advice
 from pvefleet.features.guests.needs import passthrough_devices
@@ -23,6 +22,7 @@ from pvefleet.features.guests.placement.storage_fit import node_storages
 from pvefleet.features.guests.placement.target_node import target_node
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 _PORTABLE_CPU_TYPES = ("x86-64-v3", "x86-64-v2-AES", "x86-64-v2", "kvm64")
@@ -125,14 +125,14 @@ def with_values(remedy: Fix, **values: object) -> Fix:
     return tuple(step.map(fill) for step in remedy)
 
 
-def with_remedy(facts: ClusterFacts, guest: Guest, target: str, obstacle: Obstacle) -> Obstacle:
+def with_remedy(facts: Cluster, guest: Guest, target: str, obstacle: Obstacle) -> Obstacle:
     """Return *obstacle* with its remedy as its fix. The fix stays empty if no remedy is known."""
     found = (remedy for remedy in obstacle_remedies(facts, guest, target, obstacle) if remedy != UNSPECIFIC)
     steps = tuple(step for remedy in found for step in remedy)
     return replace(obstacle, fix=with_values(steps, guests=f"{TYPE_LABELS[guest.type]} {guest.vmid}"))
 
 
-def obstacle_remedies(facts: ClusterFacts, guest: Guest, target: str, obstacle: Obstacle) -> Iterator[Fix]:
+def obstacle_remedies(facts: Cluster, guest: Guest, target: str, obstacle: Obstacle) -> Iterator[Fix]:
     """Yield the remedies for an obstacle on *target*, which may be the guest's own node."""
     if obstacle.fix or obstacle.need is Need.LOCK:
         yield obstacle.fix or _lock_remedy(facts, guest)
@@ -172,7 +172,7 @@ def obstacle_remedies(facts: ClusterFacts, guest: Guest, target: str, obstacle: 
         )
 
 
-def _remedy_that_keeps_snapshots(facts: ClusterFacts, guest: Guest, target: str) -> Fix:
+def _remedy_that_keeps_snapshots(facts: Cluster, guest: Guest, target: str) -> Fix:
     """Return how a VM can migrate together with its snapshots; empty if they must be deleted."""
     here, there = node_storages(facts, guest.node), node_storages(facts, target)
     if guest.conf is None or here is None or there is None:
@@ -185,21 +185,21 @@ def _remedy_that_keeps_snapshots(facts: ClusterFacts, guest: Guest, target: str)
     return ()
 
 
-def _common_cpu_type(facts: ClusterFacts, *nodes: str) -> str:
+def _common_cpu_type(facts: Cluster, *nodes: str) -> str:
     """Return the best generic CPU type that all *nodes* are known to support."""
     hardware = [target_node(facts, node).machinery for node in nodes]
     flags = [machinery.flags if machinery else frozenset() for machinery in hardware]
     return next(name for name in _PORTABLE_CPU_TYPES if all(required_cpu_flags(name) <= found for found in flags))
 
 
-def _lock_remedy(facts: ClusterFacts, guest: Guest) -> Fix:
+def _lock_remedy(facts: Cluster, guest: Guest) -> Fix:
     if guest.lock == HIBERNATED:
         return (pvefleet_step("Resume {guests}, which is hibernated", TaskCall("guest.resume", guest.vmid)),)
-    if guest.has_running_task:
+    if guest.has_running_task.is_yes:
         return (
             manual_step("Wait for the task that has locked {guests}"),
             native_step(f"On {guest.node}", "pvenode task list --source active", node=guest.node),
         )
-    stale = guest.has_running_task is False
+    stale = guest.has_running_task.is_no
     goal = "remove the stale lock of {guests}" if stale else "remove the lock of {guests} if its task has ended"
     return unlock_advice(facts, guest).fix(goal)

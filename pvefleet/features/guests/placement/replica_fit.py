@@ -21,11 +21,9 @@ from pvefleet.core.findings.jobs import (
 )
 from pvefleet.core.findings.storage import SHARING_UNKNOWN
 from pvefleet.core.versions import version_numbers
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replica_files import REPLICA_FILES
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.placement.replica_space import capacity_findings
 from pvefleet.features.guests.replicas import last_copy
@@ -33,9 +31,9 @@ from pvefleet.features.guests.replicas.coverage import config_command, volume_fi
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings
 from pvefleet.features.guests.unknown_sharing import unknown_sharing_findings
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.releases import ENCRYPTED_SEND_SINCE
-from pvefleet.model.replicas.jobs import JobPlace, effective_target, replication_view
+from pvefleet.model.replicas.jobs import JobPlace, effective_target
 from pvefleet.model.replicas.target_only import (
     Pool,
     TargetOnlyData,
@@ -75,7 +73,7 @@ def why_unsendable(datasets: Iterable[str], source: tuple[str, Pool], target: tu
 
 
 def replica_fit_findings(
-    facts: ClusterFacts, wanted: Iterable[JobPlace], *, enabled: Iterable[JobPlace] = ()
+    facts: Cluster, wanted: Iterable[JobPlace], *, enabled: Iterable[JobPlace] = ()
 ) -> Iterator[Finding]:
     """Yield what blocks these replicas, singly or together. *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS.
 
@@ -87,7 +85,7 @@ def replica_fit_findings(
     yield from capacity_findings(facts, (*checker.placed, *enabled))
 
 
-def overwrite_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
+def overwrite_findings(facts: Cluster, copy: JobPlace) -> Iterator[Finding]:
     """Yield the data that a run would destroy on its target, or that this is unknown.
 
     *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS.
@@ -105,7 +103,7 @@ def overwrite_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]
         yield from _losses(copy, found)
 
 
-def unusable_replica_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
+def unusable_replica_findings(facts: Cluster, copy: JobPlace) -> Iterator[Finding]:
     """Yield a finding if every run of an existing job fails, as after an interrupted first replication.
 
     *facts* must also hold GUESTS: a pending import must be ended before its volume is renamed.
@@ -115,7 +113,7 @@ def unusable_replica_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[F
         yield from tuple(blocking_import_findings(facts, ((copy.target, copy.guest),))) or unrelated
 
 
-def deletion_notes(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
+def deletion_notes(facts: Cluster, copy: JobPlace) -> Iterator[Finding]:
     """Yield a note if the next run removes snapshots from its target that were already deleted on its source."""
     source, target = pools_by_node(facts).get(copy.owner), pools_by_node(facts).get(copy.target)
     if source and target and (snapshots := tuple(pending_deletions(_datasets(facts, copy), source, target))):
@@ -123,18 +121,18 @@ def deletion_notes(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
         yield SNAPSHOT_DELETIONS_PENDING.finding(copy.job, message, snapshots, guest=copy.guest)
 
 
-def _datasets(facts: ClusterFacts, copy: JobPlace) -> Collection[str]:
-    view = replication_view(facts)
+def _datasets(facts: Cluster, copy: JobPlace) -> Collection[str]:
+    view = facts.replication
     conf = view.configs.get(copy.guest)
     return replicated_datasets(copy.guest, conf, view.storages.value).values() if conf and view.storages.or_none else ()
 
 
-def _unavailable(facts: ClusterFacts, copy: JobPlace) -> UnavailablePool | None:
+def _unavailable(facts: Cluster, copy: JobPlace) -> UnavailablePool | None:
     pools = (pools_by_node(facts).get(node) for node in (copy.target, copy.owner))
     return next(filter(None, (pool.unavailable(_datasets(facts, copy)) for pool in pools if pool)), None)
 
 
-def run_loses_no_data(facts: ClusterFacts, *, copy: JobPlace, accepted: Collection[str] = ()) -> Verdict:
+def run_loses_no_data(facts: Cluster, *, copy: JobPlace, accepted: Collection[str] = ()) -> Verdict:
     """Check that a run destroys no data on its target, except for losses *accepted* as ``CODE:JOB``."""
     for finding in overwrite_findings(facts, copy):
         if finding.acceptable and f"{finding.code}:{finding.subject}" in accepted:
@@ -145,34 +143,34 @@ def run_loses_no_data(facts: ClusterFacts, *, copy: JobPlace, accepted: Collecti
     return MET
 
 
-def _is_idle(facts: ClusterFacts, copy: JobPlace) -> bool:
+def _is_idle(facts: Cluster, copy: JobPlace) -> bool:
     """Return whether the job is known not to be running, so that its target does not change."""
-    owner = replication_view(facts).owners.get(copy.owner)
+    owner = facts.replication.owners.get(copy.owner)
     return owner is not None and owner.running is not None and (copy.guest, copy.target) not in owner.running
 
 
-def keeps_unconfigured_disks(facts: ClusterFacts, *, copy: JobPlace) -> Verdict:
+def keeps_unconfigured_disks(facts: Cluster, *, copy: JobPlace) -> Verdict:
     """Check that replication deletes no disk outside the guest's configuration once the guest is on the target."""
     finding = unconfigured_disk_finding(facts, copy.guest, copy.target)
     return blocked(finding.message) if finding else MET
 
 
-def enabling_loses_no_data(facts: ClusterFacts, *, job: str) -> Verdict:
+def enabling_loses_no_data(facts: Cluster, *, job: str) -> Verdict:
     """Check that the next run of *job* destroys no data. A failover may have reversed the job since the plan."""
-    view = replication_view(facts)
+    view = facts.replication
     entry = view.jobs_by_id.get(job)
     if entry is None:
         return unmet(f"replication job {job} was not found")
     return run_loses_no_data(facts, copy=JobPlace(job, view.node_of(entry.guest), effective_target(view, entry)))
 
 
-def reenabling_loses_no_data(facts: ClusterFacts, *, jobs: Iterable[str]) -> Verdict:
+def reenabling_loses_no_data(facts: Cluster, *, jobs: Iterable[str]) -> Verdict:
     """Check the disabled *jobs* that a run enables again, as ``replication.enable`` does.
 
     The job of a guest on an unresponsive node cannot be compared, and runs when that node returns. It passes if the
     replica is known to be unchanged since its last snapshot.
     """
-    view, wanted = replication_view(facts), set(jobs)
+    view, wanted = facts.replication, set(jobs)
     if wanted and view.file is None:
         return unmet("replication.cfg could not be read")
     for job in (job for job in view.jobs if job.id in wanted and job.disabled):
@@ -185,7 +183,7 @@ def reenabling_loses_no_data(facts: ClusterFacts, *, jobs: Iterable[str]) -> Ver
     return MET
 
 
-def _replica_is_unchanged(facts: ClusterFacts, *, copy: JobPlace) -> Verdict:
+def _replica_is_unchanged(facts: Cluster, *, copy: JobPlace) -> Verdict:
     pool, datasets = pools_by_node(facts).get(copy.target), _datasets(facts, copy)
     if pool is None or pool.unavailable(datasets):
         return unmet(f"the replica of guest {copy.guest} on {copy.target} could not be read")
@@ -193,9 +191,9 @@ def _replica_is_unchanged(facts: ClusterFacts, *, copy: JobPlace) -> Verdict:
     return unmet(f"{changed} on {copy.target} may have changed since the last replication") if changed else MET
 
 
-def jobs_with_existing_replica(facts: ClusterFacts, wanted: Iterable[JobPlace]) -> frozenset[str]:
+def jobs_with_existing_replica(facts: Cluster, wanted: Iterable[JobPlace]) -> frozenset[str]:
     """Return the jobs whose target already has at least one of the guest's volumes."""
-    seen = replication_view(facts)
+    seen = facts.replication
     found = set()
     for copy in wanted:
         conf, target_pool = seen.configs.get(copy.guest), pools_by_node(facts).get(copy.target)
@@ -209,16 +207,12 @@ def jobs_with_existing_replica(facts: ClusterFacts, wanted: Iterable[JobPlace]) 
 class _ReplicaChecker:
     """Checks any number of replicas against one set of facts. *placed* has those whose target has the storage."""
 
-    def __init__(self, facts: ClusterFacts) -> None:
+    def __init__(self, facts: Cluster) -> None:
         self._facts = facts
-        self._view = replication_view(facts)
+        self._view = facts.replication
         self._pools = pools_by_node(facts)
-        self._names = node_names(facts)
-        self._without_zfs = {
-            node.name
-            for node in facts.responding_nodes
-            if (zfs := node.get(ZFS)) and zfs.datasets.kind is ProblemKind.ABSENT
-        }
+        self._names = facts.names
+        self._without_zfs = {node.name for node in facts.responding_nodes if node.lacks_zfs}
         self.placed: list[JobPlace] = []
 
     def check(self, copy: JobPlace) -> Iterator[Finding]:

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.jobs import NO_SPACE_FOR_REPLICAS
 from pvefleet.core.formatting import listed, size
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.features.guests.placement.target_node import space_needed, usable_space
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
-from pvefleet.model.replicas.jobs import JobPlace, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.target_only import replicated_datasets
 
 
@@ -43,7 +43,7 @@ class _TargetPool:
         return (self.top.used + added) / max(1, self.top.used + self.top.available)
 
 
-def capacity_findings(facts: ClusterFacts, places: Iterable[JobPlace]) -> Iterator[Finding]:
+def capacity_findings(facts: Cluster, places: Iterable[JobPlace]) -> Iterator[Finding]:
     """Yield a finding for each pool that cannot take all of its new replicas and keep its reserve."""
     for pool in _target_pools(facts, places):
         if problem := _overflow(pool) or _reserve_shortfall(pool):
@@ -51,7 +51,7 @@ def capacity_findings(facts: ClusterFacts, places: Iterable[JobPlace]) -> Iterat
             yield NO_SPACE_FOR_REPLICAS.finding(pool.node, problem, evidence)
 
 
-def usage_lines(facts: ClusterFacts, places: Iterable[JobPlace]) -> tuple[str, ...]:
+def usage_lines(facts: Cluster, places: Iterable[JobPlace]) -> tuple[str, ...]:
     """Return a line with the usage of the target pools after the first runs; none if no volume is sent in full."""
     pools = sorted(_target_pools(facts, places), key=lambda pool: -pool.used_share(pool.added))
     usages = [f"{pool.top.name} on {pool.node} {_growth(pool)}" for pool in pools]
@@ -85,9 +85,9 @@ def _reserve_shortfall(pool: _TargetPool) -> str:
     )
 
 
-def _target_pools(facts: ClusterFacts, places: Iterable[JobPlace]) -> list[_TargetPool]:
+def _target_pools(facts: Cluster, places: Iterable[JobPlace]) -> list[_TargetPool]:
     """Return the pools that receive volumes which they do not have yet. Nodes that were not read are omitted."""
-    view, pools = replication_view(facts), pools_by_node(facts)
+    view, pools = facts.replication, pools_by_node(facts)
     volumes: dict[tuple[str, Dataset], list[_NewVolume]] = defaultdict(list)
     for place in places:
         conf, source, target = view.configs.get(place.guest), pools.get(place.owner), pools.get(place.target)

@@ -9,11 +9,9 @@ from shlex import join
 from parsers.storage_cfg import Storage
 from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.placement.fit import Need, Obstacle
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.names import node_names
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.cluster import Cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,8 +48,8 @@ class NodeStorages:
 
 
 @cached_per_facts
-def node_storages(facts: ClusterFacts, node: str) -> NodeStorages | None:
+def node_storages(facts: Cluster, node: str) -> NodeStorages | None:
     """Return the storages of *node*, or None if storage.cfg was not read. *facts* need REPLICATION_CONFIG."""
-    defined = replication_view(facts).storages.or_none
-    pve_name = node_names(facts).in_cluster(node)
+    defined = facts.storages.or_none
+    pve_name = facts.names.in_cluster(node)
     return None if defined is None else NodeStorages(defined, node, pve_name)

@@ -7,7 +7,6 @@ from copy import copy
 from dataclasses import dataclass, field
 
 from pvefleet.core.storage.types import is_sharing_unknown
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.prerequisites import LocalFiles, Qemu
 from pvefleet.facts.guests.room import ROOM, DeviceMapping, HostResources
 from pvefleet.facts.storage.zfs import Dataset
@@ -15,8 +14,9 @@ from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.fit import Fit, Need, Obstacle
 from pvefleet.features.guests.replicas.state import NO_REPLICA, Replica, replica_of
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.thin_pools import PoolFault, stopped_storages
-from pvefleet.model.replicas.jobs import effective_target, replication_view
+from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.target_only import Pool, pool_of
 from pvefleet.model.runs.storage import write_problem
 
@@ -164,7 +164,7 @@ def _reservation_advice(pool: Pool, pool_name: str) -> str:
     return ""
 
 
-def target_node(facts: ClusterFacts, name: str) -> TargetNode:
+def target_node(facts: Cluster, name: str) -> TargetNode:
     """Return the node *name* with its current capacity, as a copy on which the caller may place guests."""
     node = copy(_read(facts, name))
     node.space = dict(node.space)
@@ -172,15 +172,15 @@ def target_node(facts: ClusterFacts, name: str) -> TargetNode:
 
 
 @cached_per_facts
-def _read(facts: ClusterFacts, name: str) -> TargetNode:
+def _read(facts: Cluster, name: str) -> TargetNode:
     node = _as_configured(facts, name) if facts.is_config_only else _as_polled(facts, name)
-    storages = replication_view(facts).storages.or_else({})
+    storages = facts.storages.or_else({})
     node.stopped_storages = stopped_storages(facts, name)
     node.unknown_sharing = frozenset(storage.id for storage in storages.values() if is_sharing_unknown(storage))
     return node
 
 
-def _as_polled(facts: ClusterFacts, name: str) -> TargetNode:
+def _as_polled(facts: Cluster, name: str) -> TargetNode:
     node = facts.responding_node(name)
     if node is None or not node.has(ROOM):
         return TargetNode(name, pool_of(facts, name), None, None)
@@ -199,9 +199,9 @@ def _as_polled(facts: ClusterFacts, name: str) -> TargetNode:
     )
 
 
-def _as_configured(facts: ClusterFacts, name: str) -> TargetNode:
+def _as_configured(facts: Cluster, name: str) -> TargetNode:
     """Return the node with the storages, mappings and jobs that /etc/pve gives it. Its hardware remains a doubt."""
-    view = replication_view(facts)
+    view = facts.replication
     defined, room = view.storages.or_none, facts.nodes[0].get(ROOM)
     allowed = (storage for storage in (defined or {}).values() if not storage.nodes or name in storage.nodes)
     enabled = frozenset(storage.id for storage in allowed if not storage.disabled)

@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from pvefleet.core.advice import Fix, manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node import TRANSFERS_WOULD_FAIL
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.health import HOST_KEY
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.pve.node_logins import (
@@ -24,7 +23,8 @@ from pvefleet.facts.pve.node_logins import (
 )
 from pvefleet.features.guests.placement.fit import Obstacle
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.ssh_trust import host_key_findings
 from pvefleet.model.unread_sources import doubt_notes
 
@@ -32,15 +32,13 @@ READS = frozenset({HOST_KEY, NODE_LOGINS, TRANSFER_NETWORKS})
 _KEY = "/root/.ssh/id_rsa"
 
 
-def transfer_findings(
-    facts: ClusterFacts, pairs: Iterable[tuple[str, str]], purpose: str = MIGRATION
-) -> Iterator[Finding]:
+def transfer_findings(facts: Cluster, pairs: Iterable[tuple[str, str]], purpose: str = MIGRATION) -> Iterator[Finding]:
     """Yield the findings of a plan about these pairs of source and target. An untested path blocks nothing."""
     found = (finding for pair in sorted(set(pairs)) for finding in _pair_findings(facts, *pair, purpose))
     return iter(dict.fromkeys(found))
 
 
-def transfer_obstacles(facts: ClusterFacts, source: str, target: str, purpose: str) -> Iterator[Obstacle]:
+def transfer_obstacles(facts: Cluster, source: str, target: str, purpose: str) -> Iterator[Obstacle]:
     """Yield why a MIGRATION or REPLICATION from *source* to *target* is known to fail."""
     if obstacle := network_obstacle(facts, source, target, purpose):
         yield obstacle
@@ -56,7 +54,7 @@ def transfer_obstacles(facts: ClusterFacts, source: str, target: str, purpose: s
 
 
 @cached_per_facts
-def network_obstacle(facts: ClusterFacts, source: str, target: str, purpose: str) -> Obstacle | None:
+def network_obstacle(facts: Cluster, source: str, target: str, purpose: str) -> Obstacle | None:
     """Check that *target* has exactly one address in the network that the datacenter.cfg of *source* sets."""
     here, there = (_networks(facts.responding_node(name)) for name in (source, target))
     if not (here and there and (network := here.network_for(purpose))):
@@ -72,14 +70,14 @@ def network_obstacle(facts: ClusterFacts, source: str, target: str, purpose: str
     return Obstacle(f"{target} has {has} in the {setting} network {network}", fix=fix)
 
 
-def transfer_network_findings(facts: ClusterFacts, source: str, target: str) -> Iterator[Finding]:
+def transfer_network_findings(facts: Cluster, source: str, target: str) -> Iterator[Finding]:
     """Yield a finding for each network of *source* in which *target* cannot receive guests."""
     obstacles = (network_obstacle(facts, source, target, purpose) for purpose in (MIGRATION, REPLICATION))
     for obstacle in dict.fromkeys(filter(None, obstacles)):
         yield TRANSFERS_WOULD_FAIL.finding(target, obstacle.why, fix=obstacle.fix)
 
 
-def _pair_findings(facts: ClusterFacts, source: str, target: str, purpose: str) -> Iterator[Finding]:
+def _pair_findings(facts: Cluster, source: str, target: str, purpose: str) -> Iterator[Finding]:
     here, there = facts.responding_node(source), facts.responding_node(target)
     if here is None or there is None or here is there:
         return
@@ -94,26 +92,26 @@ def _pair_findings(facts: ClusterFacts, source: str, target: str, purpose: str) 
     yield from doubt_notes(there, (there.get(TRANSFER_NETWORKS),))
 
 
-def _why_untested(source: NodeFacts, logins: Sequence[NodeLogin]) -> str:
+def _why_untested(source: ClusterNode, logins: Sequence[NodeLogin]) -> str:
     if not logins and (seen := source.get(NODE_LOGINS)) and seen.is_read:
         return "/etc/pve/.members has no online address for that node"
     return "the login timed out" if any(login.timed_out for login in logins) else ""
 
 
-def _networks(node: NodeFacts | None) -> TransferNetworks | None:
+def _networks(node: ClusterNode | None) -> TransferNetworks | None:
     seen = node.get(TRANSFER_NETWORKS) if node else None
     return seen.or_none if seen else None
 
 
-def _logins(facts: ClusterFacts, source: str, target: str, purpose: str) -> Iterator[NodeLogin]:
+def _logins(facts: Cluster, source: str, target: str, purpose: str) -> Iterator[NodeLogin]:
     here = facts.responding_node(source)
     seen, networks = here.get(NODE_LOGINS) if here else None, _networks(here)
     used = ("", networks.network_for(purpose) if networks else "")
-    name = node_names(facts).in_cluster(target)
+    name = facts.names.in_cluster(target)
     return (login for login in (seen.or_else(()) if seen else ()) if login.node == name and login.network in used)
 
 
-def _login_failure(source: str, node: NodeFacts, login: NodeLogin) -> tuple[str, Fix]:
+def _login_failure(source: str, node: ClusterNode, login: NodeLogin) -> tuple[str, Fix]:
     """Return the part of the login that fails, and its fix."""
     target, error, networks = node.name, login.error or f"exit status {login.status}", _networks(node)
     publish = native_step(f"Renew the SSH keys and links of the cluster on {target}", "pvecm updatecerts", node=target)

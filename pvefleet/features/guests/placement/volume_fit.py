@@ -17,7 +17,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.storage.naming import copied_name
 from pvefleet.core.storage.types import Backend, backend_of, is_local
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guests.needs import effective_options
 from pvefleet.features.guests.placement.fit import Need, Obstacle
@@ -27,10 +26,9 @@ from pvefleet.features.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.features.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.features.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
 from pvefleet.model.advice.deletion import Deletion
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.names import node_names
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
-from pvefleet.model.replicas.jobs import JobPlace, replication_view
+from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.target_only import pool_of, replicated_datasets
 from pvefleet.model.replicas.volumes import dataset_of, first_volume, is_volume
 from pvefleet.model.unread_sources import doubt_notes
@@ -49,7 +47,7 @@ def attached_disks(guest: Guest) -> dict[str, str]:
     return {key: volume for key, volume in volumes if _DISK.fullmatch(volume)}
 
 
-def volume_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:
+def volume_obstacles(facts: Cluster, guest: Guest) -> Iterator[Obstacle]:
     """Yield why the guest's node cannot open its disks."""
     storages = node_storages(facts, guest.node)
     if storages is None or guest.outside:
@@ -63,9 +61,9 @@ def volume_obstacles(facts: ClusterFacts, guest: Guest) -> Iterator[Obstacle]:
             yield _missing_volume(facts, guest, key, volume)
 
 
-def misplaced_disks(facts: ClusterFacts, guest: Guest) -> Obstacle | None:
+def misplaced_disks(facts: Cluster, guest: Guest) -> Obstacle | None:
     """Return an obstacle if the node of a stopped guest has none of its local disks, and another node has them all."""
-    storages = replication_view(facts).storages.or_else({})
+    storages = facts.storages.or_else({})
     if guest.state is not GuestState.STOPPED:
         return None
     disks = [
@@ -81,12 +79,12 @@ def misplaced_disks(facts: ClusterFacts, guest: Guest) -> Obstacle | None:
     return Obstacle(why, Need.VOLUME, fix=tuple(step for node in holders for step in _return_to(facts, guest, node)))
 
 
-def leftover_snapshots(facts: ClusterFacts, guest: Guest, name: str, disks: Mapping[str, str]) -> Iterator[Obstacle]:
+def leftover_snapshots(facts: Cluster, guest: Guest, name: str, disks: Mapping[str, str]) -> Iterator[Obstacle]:
     """Yield the *disks* that still have the temporary snapshot *name* of a killed task.
 
     ZFS disks need ZFS, LVM-thin needs LOCAL_VOLUMES, and the other storages need VOLUMES.
     """
-    storages, pool = replication_view(facts).storages.or_else({}), pool_of(facts, guest.node)
+    storages, pool = facts.storages.or_else({}), pool_of(facts, guest.node)
     for key, volume in disks.items() if name not in expected_snapshots(guest) else ():
         storage, _, disk = volume.partition(":")
         backend = backend_of(storages[storage]) if storage in storages else None
@@ -110,12 +108,12 @@ def leftover_snapshots(facts: ClusterFacts, guest: Guest, name: str, disks: Mapp
             yield Obstacle(f"an interrupted task has left the snapshot {argv[-1]} of {key}", fix=(remove,))
 
 
-def cloud_init_images(facts: ClusterFacts, guest: Guest, node: str, storage_map: StorageMap) -> tuple[str, ...]:
+def cloud_init_images(facts: Cluster, guest: Guest, node: str, storage_map: StorageMap) -> tuple[str, ...]:
     """Return the guest's cloud-init images that already exist on local storages of *node*. They block a migration.
 
     An image on ZFS is given as its dataset, and any other image as its volume ID.
     """
-    storages, pool, found = replication_view(facts).storages.value, pool_of(facts, node), []
+    storages, pool, found = facts.storages.value, pool_of(facts, node), []
     for key, value in guest.conf.options if guest.conf else ():
         if f"vm-{guest.vmid}-cloudinit" not in value or not is_volume(key):
             continue
@@ -144,7 +142,7 @@ def image_removal_argv(image: str) -> tuple[str, ...]:
     return ("pvesm", "free", image) if is_image_volume_id(image) else ("zfs", "destroy", image)
 
 
-def old_image_obstacles(facts: ClusterFacts, guest: Guest, node: str) -> Iterator[Obstacle]:
+def old_image_obstacles(facts: Cluster, guest: Guest, node: str) -> Iterator[Obstacle]:
     """Yield an obstacle for each of the :func:`cloud_init_images` on *node*."""
     for image in cloud_init_images(facts, guest, node, SAME_STORAGES):
         text = f"Remove the image, which every start creates again, on {node}"
@@ -153,7 +151,7 @@ def old_image_obstacles(facts: ClusterFacts, guest: Guest, node: str) -> Iterato
         yield Obstacle(f"the old cloud-init image {image} on {node} blocks the migration", fix=(remove,))
 
 
-def volumes_are_absent(facts: ClusterFacts, *, node: str, volumes: Iterable[str]) -> Verdict:
+def volumes_are_absent(facts: Cluster, *, node: str, volumes: Iterable[str]) -> Verdict:
     """Check that none of these local volumes exists on *node*."""
     for volume in volumes:
         exists = has_volume(facts, node, volume)
@@ -164,9 +162,9 @@ def volumes_are_absent(facts: ClusterFacts, *, node: str, volumes: Iterable[str]
     return MET
 
 
-def missing_base_volumes(facts: ClusterFacts, place: JobPlace) -> Iterator[Obstacle]:
+def missing_base_volumes(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]:
     """Yield the linked clones that a job cannot send: ``zfs recv`` needs their base volume on the target."""
-    view, source, target = replication_view(facts), pool_of(facts, place.owner), pool_of(facts, place.target)
+    view, source, target = facts.replication, pool_of(facts, place.owner), pool_of(facts, place.target)
     if not (source and target and view.storages.or_none and (conf := view.configs.get(place.guest))):
         return
     for volume, dataset in replicated_datasets(place.guest, conf, view.storages.value).items():
@@ -181,7 +179,7 @@ def missing_base_volumes(facts: ClusterFacts, place: JobPlace) -> Iterator[Obsta
             yield Obstacle(f"{volume} is a linked clone, and {place.target} lacks its base volume", fix=fix)
 
 
-def unlisted_storage_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Finding]:
+def unlisted_storage_findings(facts: Cluster, guests: Iterable[Guest]) -> Iterator[Finding]:
     """Yield a finding for each local storage of these guests that could not be listed. The finding blocks no plan."""
     used = {(guest.node, volume.partition(":")[0]) for guest in guests for volume in attached_disks(guest).values()}
     for node in facts.responding_nodes:
@@ -190,7 +188,7 @@ def unlisted_storage_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> I
             yield from doubt_notes(node, (seen, *listings))
 
 
-def has_volume(facts: ClusterFacts, name: str, volume: str) -> bool | None:
+def has_volume(facts: Cluster, name: str, volume: str) -> bool | None:
     """Return whether the node *name* has a local volume; None if that is unknown."""
     storage, _, path = volume.partition(":")
     node, storages = facts.responding_node(name), node_storages(facts, name)
@@ -202,15 +200,15 @@ def has_volume(facts: ClusterFacts, name: str, volume: str) -> bool | None:
     return None if listing is None or not listing.is_read else path.rpartition("/")[2] in listing.value
 
 
-def _members(facts: ClusterFacts) -> list[str]:
-    return [node.name for node in facts.nodes if node.name not in hosts_outside_cluster(facts)]
+def _members(facts: Cluster) -> list[str]:
+    return [node.name for node in facts.nodes if node.name not in facts.outside_hosts]
 
 
-def _nodes_with(facts: ClusterFacts, volumes: list[str]) -> list[str]:
+def _nodes_with(facts: Cluster, volumes: list[str]) -> list[str]:
     return [node for node in _members(facts) if all(has_volume(facts, node, volume) for volume in volumes)]
 
 
-def _missing_volume(facts: ClusterFacts, guest: Guest, key: str, volume: str) -> Obstacle:
+def _missing_volume(facts: Cluster, guest: Guest, key: str, volume: str) -> Obstacle:
     why, storage = f"{key} needs {volume}, which does not exist on {guest.node}", volume.partition(":")[0]
     backups = pvefleet_step("list the backups", TaskCall("guest.backups", guest.vmid), condition="If the disk is lost")
     if holders := _nodes_with(facts, [volume]):
@@ -224,19 +222,19 @@ def _missing_volume(facts: ClusterFacts, guest: Guest, key: str, volume: str) ->
     return Obstacle(why, Need.VOLUME, fix=(native_step(text, f"pvesm list {storage}", node=guest.node), backups))
 
 
-def _return_to(facts: ClusterFacts, guest: Guest, node: str) -> Fix:
+def _return_to(facts: Cluster, guest: Guest, node: str) -> Fix:
     """Return the steps that bring the configuration to the *node* that has the disks."""
     vmid, condition = guest.vmid, f"If the guest last ran on {node}"
-    if replication_view(facts).jobs_of(vmid):
+    if facts.replication.jobs_of(vmid):
         # A move of the file would reverse the job, which could then overwrite a newer replica.
         command = TaskCall("guest.switchover --guests", vmid, "--to", node)
         return (pvefleet_step(f"Recover the guest from its replica on {node}", command),)
-    names = node_names(facts)
+    names = facts.names
     old, new = (f"/etc/pve/nodes/{names.in_cluster(name)}/{_DIRECTORIES[guest.type]}/" for name in (guest.node, node))
     text = f"move its configuration back, on {node}"
     move = native_step(text, join(("mv", "-n", f"{old}{vmid}.conf", new)), node=node, condition=condition)
     start = pvefleet_step("Then start the guest", TaskCall("guest.start", vmid))
-    if not guest.ha_managed:
+    if not guest.ha_managed.is_yes:
         return move, start
     text = "remove the HA resource, because HA cannot recover a guest without shared or replicated disks"
     remove = pvefleet_step(text, TaskCall("ha.remove", vmid), condition=condition)

@@ -6,23 +6,22 @@ from collections.abc import Mapping
 
 from parsers.task_index import Task
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.identity import registration_time
-from pvefleet.model.replicas.jobs import replication_view
 
 _NEVER = 2**63
 _MAX_JOB_STALL = 86400
 """The seconds by which a guest's configuration may be newer than a replica that only its job vouches for."""
 
 
-def known_since(facts: ClusterFacts, guest: Guest) -> int:
+def known_since(facts: Cluster, guest: Guest) -> int:
     """Return the earliest Unix time at which the guest certainly existed under its VMID.
 
     The creation time proves nothing, because a clone and a restored guest have that of their original.
     """
-    view, proofs = replication_view(facts), [guest.config_changed_at]
+    view, proofs = facts.replication, [guest.config_changed_at]
     if guest.conf is not None:
         # Neither a clone nor a restore copies snapshots.
         proofs += [registration_time(guest.conf), *(snapshot.snaptime or 0 for snapshot in guest.conf.snapshots)]
@@ -40,7 +39,7 @@ def known_since(facts: ClusterFacts, guest: Guest) -> int:
 
 
 @cached_per_facts
-def _last_migrations(facts: ClusterFacts) -> Mapping[str, Task]:
+def _last_migrations(facts: Cluster) -> Mapping[str, Task]:
     """Return each guest's last migration, which has rewritten both its configuration and its job after its replica."""
     histories = (seen.value for node in facts.responding_nodes if (seen := node.get(TASK_HISTORY)) and seen.is_read)
     tasks = (task for history in histories for task in history.tasks if task.upid.type in ("qmigrate", "vzmigrate"))

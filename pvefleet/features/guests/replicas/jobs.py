@@ -13,10 +13,10 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.comments import withhold
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.replicas.jobs import ReplicationView, effective_target, replication_view, schedule_of
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target, schedule_of
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _NOT_READ = "replication.cfg could not be read on any quorate node"
@@ -38,24 +38,24 @@ def settings_of(job: ReplicationJob, wanted: str = "", replaced: str | None = No
 
 
 @cached_per_facts
-def quorate_view(facts: ClusterFacts) -> ReplicationView | None:
+def quorate_view(facts: Cluster) -> ReplicationView | None:
     """Return a quorate node's view of replication, with hosts.toml node names; None if no such node was read.
 
     A saved configuration counts as such a view. No change is planned from it.
     """
-    seen = replication_view(facts)
+    seen = facts.replication
     speaker = seen.owners.get(seen.read_from)
     is_authoritative = seen.is_config_only or (speaker is not None and speaker.quorate)
     return seen if seen.file is not None and is_authoritative else None
 
 
-def quorate_jobs(facts: ClusterFacts) -> tuple[ReplicationJob, ...] | None:
+def quorate_jobs(facts: Cluster) -> tuple[ReplicationJob, ...] | None:
     """Return the jobs of :func:`quorate_view`, sorted by guest and job number."""
     view = quorate_view(facts)
     return view.jobs if view else None
 
 
-def require_quorate_view(facts: ClusterFacts) -> ReplicationView:
+def require_quorate_view(facts: Cluster) -> ReplicationView:
     """Return :func:`quorate_view`. Raise Refused if no quorate node was read."""
     view = quorate_view(facts)
     if view is None:
@@ -63,9 +63,9 @@ def require_quorate_view(facts: ClusterFacts) -> ReplicationView:
     return view
 
 
-def _why_not_read(facts: ClusterFacts) -> str:
+def _why_not_read(facts: Cluster) -> str:
     for node in sorted(facts.responding_nodes, key=lambda node: not node.is_known_quorate):
-        of_file = node[REPLICATION].jobs.problem if node.has(REPLICATION) else None
+        of_file = node.replication_jobs.problem if node.has(REPLICATION) else None
         if problem := node.quorum.problem or node.pmxcfs.problem or of_file:
             return f"on {node.name}, {problem.message}"
     return "no reachable node has quorum"
@@ -100,7 +100,7 @@ def pvesr_node(view: ReplicationView, guest: int) -> str:
     return owner if owner in view.owners and view.owners[owner].quorate else view.read_from
 
 
-def job_is_disabled(facts: ClusterFacts, *, job: str) -> Verdict:
+def job_is_disabled(facts: Cluster, *, job: str) -> Verdict:
     """Check that the job no longer runs, because it is disabled or has been removed."""
     view = quorate_view(facts)
     if view is None:
@@ -109,7 +109,7 @@ def job_is_disabled(facts: ClusterFacts, *, job: str) -> Verdict:
     return MET if found is None or found.disabled else unmet(f"replication job {job} is enabled")
 
 
-def job_is_enabled(facts: ClusterFacts, *, job: str) -> Verdict:
+def job_is_enabled(facts: Cluster, *, job: str) -> Verdict:
     """Check that the job exists and is enabled."""
     view = quorate_view(facts)
     if view is None:
@@ -121,7 +121,7 @@ def job_is_enabled(facts: ClusterFacts, *, job: str) -> Verdict:
 
 
 def job_has_settings(
-    facts: ClusterFacts, *, job: str, target: str, settings: JobSettings, replaced: str | None = None
+    facts: Cluster, *, job: str, target: str, settings: JobSettings, replaced: str | None = None
 ) -> Verdict:
     """Check that the job exists with this target and these settings. *replaced* is its comment before the change."""
     view = quorate_view(facts)
@@ -138,7 +138,7 @@ def job_has_settings(
     )
 
 
-def jobs_are_removed(facts: ClusterFacts, *, jobs: tuple[str, ...]) -> Verdict:
+def jobs_are_removed(facts: Cluster, *, jobs: tuple[str, ...]) -> Verdict:
     """Check that the jobs have been removed completely."""
     view = quorate_view(facts)
     if view is None:
@@ -152,7 +152,7 @@ def jobs_are_removed(facts: ClusterFacts, *, jobs: tuple[str, ...]) -> Verdict:
     return unmet(f"replication job {found.id} still exists{failed}")
 
 
-def jobs_marked_for_removal(facts: ClusterFacts, *, jobs: tuple[str, ...], how: str) -> Verdict:
+def jobs_marked_for_removal(facts: Cluster, *, jobs: tuple[str, ...], how: str) -> Verdict:
     """Check that each job is removed, or is marked for removal as *how*: ``full`` or ``local``."""
     view = quorate_view(facts)
     if view is None:

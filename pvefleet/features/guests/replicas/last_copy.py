@@ -13,13 +13,13 @@ from pvefleet.core.advice import manual_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.jobs import LAST_COPY_WOULD_BE_DELETED
 from pvefleet.core.formatting import span
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, disks_of
 from pvefleet.features.guests.replicas.snapshot_disks import REPLICATION_PREFIX, pools_by_node
 from pvefleet.features.guests.replicas.state import latest_common_snapshot
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.replicas.jobs import ReplicationView, effective_target, has_no_zfs, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target, has_no_zfs
 from pvefleet.model.replicas.target_only import Pool, unavailable_for_guest
 from pvefleet.model.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.model.verdict import MET, Verdict, unmet
@@ -31,9 +31,7 @@ _IF_POOL_IS_LOST = manual_step(
 )
 
 
-def findings(
-    facts: ClusterFacts, removed: Iterable[tuple[int, str]], *, overwritten: bool = False
-) -> Iterator[Finding]:
+def findings(facts: Cluster, removed: Iterable[tuple[int, str]], *, overwritten: bool = False) -> Iterator[Finding]:
     """Yield a finding for each guest that would lose the last copy of its data.
 
     Args:
@@ -53,7 +51,7 @@ def findings(
                 break
 
 
-def _pool_hiding_replica(facts: ClusterFacts, vmid: int, node: str) -> UnavailablePool | None:
+def _pool_hiding_replica(facts: Cluster, vmid: int, node: str) -> UnavailablePool | None:
     """Return the unavailable pool in which *node* may have a copy that the guest depends on.
 
     Many nodes never had the pool. Without a job to the node, it matters only if the owner lacks the guest's disks.
@@ -69,7 +67,7 @@ def _pool_hiding_replica(facts: ClusterFacts, vmid: int, node: str) -> Unavailab
     return unavailable_for_guest(facts, node, vmid) if is_lacking else None
 
 
-def no_last_copy_lost(facts: ClusterFacts, *, removed: Iterable[tuple[int, str]], overwritten: bool = False) -> Verdict:
+def no_last_copy_lost(facts: Cluster, *, removed: Iterable[tuple[int, str]], overwritten: bool = False) -> Verdict:
     """Check that no guest loses the last copy of its data. The arguments are as for :func:`findings`."""
     first = next(findings(facts, removed, overwritten=overwritten), None)
     return MET if first is None else unmet(first.message)
@@ -81,7 +79,7 @@ def replicas_of_jobs(view: ReplicationView, jobs: Collection[str]) -> tuple[tupl
     return tuple((job.guest, effective_target(view, job)) for job in going)
 
 
-def replicas_on_nodes(facts: ClusterFacts, nodes: Collection[str]) -> tuple[tuple[int, str], ...]:
+def replicas_on_nodes(facts: Cluster, nodes: Collection[str]) -> tuple[tuple[int, str], ...]:
     """Return the replicas, as VMID and node, that *nodes* may hold for the guests of other nodes."""
     state = _replica_state(facts)
     guests = (vmid for vmid, (owner, _) in state.view.guests.or_else({}).items() if owner not in nodes)
@@ -90,20 +88,20 @@ def replicas_on_nodes(facts: ClusterFacts, nodes: Collection[str]) -> tuple[tupl
     )
 
 
-def data_survives_node_removal(facts: ClusterFacts, *, nodes: Collection[str]) -> Verdict:
+def data_survives_node_removal(facts: Cluster, *, nodes: Collection[str]) -> Verdict:
     """Check that every guest keeps its data if *nodes* are removed with all their volumes."""
     return no_last_copy_lost(facts, removed=replicas_on_nodes(facts, nodes))
 
 
-def data_survives_job_removal(facts: ClusterFacts, *, jobs: Collection[str]) -> Verdict:
+def data_survives_job_removal(facts: Cluster, *, jobs: Collection[str]) -> Verdict:
     """Check that every guest keeps its data if *jobs* are removed with their replicas."""
-    seen = replication_view(facts)
+    seen = facts.replication
     if seen.file is None:
         return unmet("replication.cfg could not be read")
     return no_last_copy_lost(facts, removed=replicas_of_jobs(seen, jobs))
 
 
-def disks_missing_on_owner(facts: ClusterFacts, vmid: int) -> tuple[str, ...]:
+def disks_missing_on_owner(facts: Cluster, vmid: int) -> tuple[str, ...]:
     """Return the guest's disks that are known to be missing on its owner. *facts* are as for :func:`findings`."""
     state = _replica_state(facts)
     pool = state.pools.get(state.view.node_of(vmid))
@@ -239,13 +237,13 @@ class _ReplicaState:
 
 
 @cached_per_facts
-def _replica_state(facts: ClusterFacts) -> _ReplicaState:
+def _replica_state(facts: Cluster) -> _ReplicaState:
     without = {
         node.name: Pool({}, {}, node=node.name, states={})
         for node in facts.responding_nodes
         if (zfs := node.get(ZFS)) and has_no_zfs(zfs.datasets)
     }
-    view = replication_view(facts)
+    view = facts.replication
     targets = frozenset((job.guest, effective_target(view, job)) for job in view.jobs)
     return _ReplicaState(view, {**without, **pools_by_node(facts)}, targets)
 

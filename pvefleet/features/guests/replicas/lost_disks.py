@@ -16,10 +16,10 @@ from pvefleet.core.advice import Fix, manual_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.replication import ONLY_REPLICAS_REMAIN
 from pvefleet.core.formatting import span
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.replicas.state import latest_common_snapshot
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.replicas.jobs import ReplicationView, replication_view
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.replicas.target_only import replicated_datasets
 from pvefleet.model.replicas.unavailable_pools import UnavailablePool, unavailable_pool
 from pvefleet.model.replicas.volumes import local_disks
@@ -89,9 +89,9 @@ def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
 
 
 @cached_per_facts
-def guests_without_disks(facts: ClusterFacts) -> Mapping[int, WithoutDisks]:
+def guests_without_disks(facts: Cluster) -> Mapping[int, WithoutDisks]:
     """Return the cached result of :func:`without_disks` for *facts*."""
-    return without_disks(replication_view(facts))
+    return without_disks(facts.replication)
 
 
 def _remaining_replicas(

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.replicas.jobs import JobPlace, replication_view
+from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.target_only import Pool, pool_of, replicated_datasets
 from pvefleet.model.replicas.volumes import dataset_of, local_disks
 from pvefleet.model.verdict import MET, Verdict, unmet
@@ -23,19 +23,19 @@ def expected_snapshots(guest: Guest) -> set[str]:
 
     A backup or migration that is killed leaves its temporary snapshot behind.
     """
-    temporary = () if guest.has_running_task is False and not guest.lock else ("__migration__", "vzdump")
+    temporary = () if guest.has_running_task.is_no and not guest.lock else ("__migration__", "vzdump")
     return {"__base__", *temporary, *(snapshot.name for snapshot in (guest.conf.snapshots if guest.conf else ()))}
 
 
 @cached_per_facts
-def pools_by_node(facts: ClusterFacts) -> Mapping[str, Pool]:
+def pools_by_node(facts: Cluster) -> Mapping[str, Pool]:
     """Return the pools of every node whose pools were read."""
     found = {node.name: pool_of(facts, node.name) for node in facts.responding_nodes if node.get(ZFS)}
     return {name: pool for name, pool in found.items() if pool is not None}
 
 
 @cached_per_facts
-def _names(facts: ClusterFacts) -> Mapping[str, Mapping[str, frozenset[str]]]:
+def _names(facts: Cluster) -> Mapping[str, Mapping[str, frozenset[str]]]:
     """Return each dataset's snapshot names by node. Cached, as a thousand datasets may have a hundred each."""
     return {
         node: {dataset: frozenset(snapshot.name for snapshot in taken) for dataset, taken in pool.snapshots.items()}
@@ -48,9 +48,9 @@ def zfs_datasets(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage
     return tuple(dataset_of(volume.name, storages) for volume in local_disks(conf, storages) if volume.replicable)
 
 
-def datasets_without_snapshot(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
+def datasets_without_snapshot(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
     """Return the guest's existing datasets that lack *snapshot*. *facts* must hold ZFS and REPLICATION."""
-    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages.or_none
+    pool, storages = pools_by_node(facts).get(guest.node), facts.storages.or_none
     if pool is None or storages is None:
         return ()
     names = _names(facts)[guest.node]
@@ -61,13 +61,13 @@ def datasets_without_snapshot(facts: ClusterFacts, guest: Guest, snapshot: Guest
     )
 
 
-def snapshots_on_all_disks(facts: ClusterFacts, guest: Guest, snapshots: Iterable[GuestSnapshot]) -> frozenset[str]:
+def snapshots_on_all_disks(facts: Cluster, guest: Guest, snapshots: Iterable[GuestSnapshot]) -> frozenset[str]:
     """Return the snapshot names that exist on every disk that any of *snapshots* refers to.
 
     These snapshots are complete. A guest's snapshots mostly refer to the same few disks, so this costs little more than
     checking one snapshot.
     """
-    pool, storages = pools_by_node(facts).get(guest.node), replication_view(facts).storages.or_none
+    pool, storages = pools_by_node(facts).get(guest.node), facts.storages.or_none
     if pool is None or storages is None:
         return frozenset()
     options = frozenset[tuple[str, str]]().union(*(snapshot.options for snapshot in snapshots))
@@ -76,13 +76,13 @@ def snapshots_on_all_disks(facts: ClusterFacts, guest: Guest, snapshots: Iterabl
     return frozenset.intersection(*found) if found else frozenset()
 
 
-def jobs_of(facts: ClusterFacts, guest: Guest) -> tuple[JobPlace, ...]:
+def jobs_of(facts: Cluster, guest: Guest) -> tuple[JobPlace, ...]:
     """Return a guest's replication jobs, except for jobs that are being removed."""
-    jobs = (job for job in replication_view(facts).jobs_of(guest.vmid) if not job.remove_job)
+    jobs = (job for job in facts.replication.jobs_of(guest.vmid) if not job.remove_job)
     return tuple(JobPlace(job.id, guest.node, job.target) for job in jobs)
 
 
-def jobs_to_run_first(facts: ClusterFacts, guest: Guest) -> tuple[JobPlace, ...]:
+def jobs_to_run_first(facts: Cluster, guest: Guest) -> tuple[JobPlace, ...]:
     """Return the guest's replication jobs that must run before Proxmox VE deletes any of its snapshots.
 
     This is needed after a rollback: the job's own snapshot is gone, and the next run needs a snapshot that both nodes
@@ -93,26 +93,26 @@ def jobs_to_run_first(facts: ClusterFacts, guest: Guest) -> tuple[JobPlace, ...]
     return tuple(place for place in jobs_of(facts, guest) if not job_has_snapshot(facts, place=place).met)
 
 
-def job_has_snapshot(facts: ClusterFacts, *, place: JobPlace) -> Verdict:
+def job_has_snapshot(facts: Cluster, *, place: JobPlace) -> Verdict:
     """Check that every replicated disk has a snapshot of the job. Otherwise Proxmox VE runs the job first."""
     return _on_every_disk(facts, place, f"{REPLICATION_PREFIX}{place.job}_")
 
 
-def job_has_replicated(facts: ClusterFacts, *, place: JobPlace) -> Verdict:
+def job_has_replicated(facts: Cluster, *, place: JobPlace) -> Verdict:
     """Check that every disk has the snapshot of the job's last successful run.
 
     Any snapshot of the job would not prove this, because a run creates its snapshot before it copies the data.
     """
-    owner = replication_view(facts).owners.get(place.owner)
+    owner = facts.replication.owners.get(place.owner)
     state = owner.states.get(place.key) if owner and owner.states else None
     if state is None or not state.last_sync:
         return unmet(f"job {place.job} has not replicated guest {place.guest} yet")
     return _on_every_disk(facts, place, f"{REPLICATION_PREFIX}{place.job}_{state.last_sync}__")
 
 
-def _on_every_disk(facts: ClusterFacts, place: JobPlace, prefix: str) -> Verdict:
+def _on_every_disk(facts: Cluster, place: JobPlace, prefix: str) -> Verdict:
     """Check that every disk that the job replicates has a snapshot whose name starts with *prefix*."""
-    pool, seen = pools_by_node(facts).get(place.owner), replication_view(facts)
+    pool, seen = pools_by_node(facts).get(place.owner), facts.replication
     conf = seen.configs.get(place.guest)
     if pool is None or not seen.storages.is_read or conf is None:
         return unmet(f"the disks of guest {place.guest} on {place.owner} could not be read")

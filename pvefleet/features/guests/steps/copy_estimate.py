@@ -8,7 +8,6 @@ from dataclasses import replace
 
 from parsers.storage_cfg import Storage
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.migration_volumes import CopiedVolume, copied_volumes
@@ -17,9 +16,9 @@ from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, Storag
 from pvefleet.features.guests.steps.downtime import ASSUMED_RATE, LONG_SECONDS, CopyEstimate
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.replicas.jobs import JobPlace, replication_view
+from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.target_only import Pool, pool_of, replicated_datasets
 
 _LIMIT = re.compile(r"\b(migration|restore|default)=(\d+(?:\.\d+)?)")
@@ -28,7 +27,7 @@ _MAX_UNCOUNTED_SECONDS = 3600
 
 
 def estimate_copy(
-    facts: ClusterFacts,
+    facts: Cluster,
     guest: Guest,
     node: str,
     *,
@@ -37,7 +36,7 @@ def estimate_copy(
     storage_map: StorageMap = SAME_STORAGES,
 ) -> CopyEstimate:
     """Estimate the guest's migration to *node*. With *presynced*, its replica is updated before the guest stops."""
-    storages, needs = replication_view(facts).storages.or_none, needs_of(facts, guest)
+    storages, needs = facts.storages.or_none, needs_of(facts, guest)
     if storages is None or not isinstance(needs, Needs):
         return CopyEstimate(downtime=None, is_incomplete=True)
     migrating = migrating_guest(facts, guest, node, live=live and guest.state is GuestState.RUNNING)
@@ -50,7 +49,7 @@ def estimate_copy(
         amount = _amount(volume, pool_of(facts, guest.node), pool_of(facts, node))
         if volume.is_replicated:
             # Replication ignores bwlimit.
-            limits.append(1e6 * (replication_view(facts).jobs_by_id[migrating.job].rate or 0))
+            limits.append(1e6 * (facts.replication.jobs_by_id[migrating.job].rate or 0))
         else:
             limits.append(_storage_limit(volume.storages, default))
         duration = (amount or 0) / (limits[-1] or ASSUMED_RATE)
@@ -66,17 +65,17 @@ def estimate_copy(
 
 
 def estimate_promised(
-    facts: ClusterFacts, promises: Iterable[GuestPromise], *, live: bool = True
+    facts: Cluster, promises: Iterable[GuestPromise], *, live: bool = True
 ) -> dict[int, CopyEstimate]:
     """Return the estimates, by VMID, for the guests that are not yet on their promised nodes."""
     nodes = {promise.vmid: promise.node for promise in promises if promise.node}
-    moving = (guest for guest in guest_inventory(facts).guests if nodes.get(guest.vmid, guest.node) != guest.node)
+    moving = (guest for guest in facts.guests if nodes.get(guest.vmid, guest.node) != guest.node)
     return {guest.vmid: estimate_copy(facts, guest, nodes[guest.vmid], live=live) for guest in moving}
 
 
-def estimate_replication(facts: ClusterFacts, place: JobPlace, rate: float | None) -> CopyEstimate:
+def estimate_replication(facts: Cluster, place: JobPlace, rate: float | None) -> CopyEstimate:
     """Estimate the next run of a job whose limit is *rate* MB/s. Replication ignores bwlimit."""
-    view, source, target = replication_view(facts), pool_of(facts, place.owner), pool_of(facts, place.target)
+    view, source, target = facts.replication, pool_of(facts, place.owner), pool_of(facts, place.target)
     conf, limit = view.configs.get(place.guest), 1e6 * (rate or 0)
     if conf is None or not view.storages.is_read or source is None or target is None:
         return CopyEstimate(is_incomplete=True)
@@ -86,7 +85,7 @@ def estimate_replication(facts: ClusterFacts, place: JobPlace, rate: float | Non
     return CopyEstimate(total, seconds=total / (limit or ASSUMED_RATE), limit=limit, is_incomplete=None in amounts)
 
 
-def longest_replication(facts: ClusterFacts, rates: Mapping[JobPlace, float | None]) -> tuple[str, ...]:
+def longest_replication(facts: Cluster, rates: Mapping[JobPlace, float | None]) -> tuple[str, ...]:
     """Return a plan's lines about the longest next run, unless it is short, and about the runs of unknown size."""
     estimates = {place.job: estimate_replication(facts, place, rate) for place, rate in rates.items()}
     job = max(estimates, key=lambda job: estimates[job].seconds, default="")
@@ -96,12 +95,12 @@ def longest_replication(facts: ClusterFacts, rates: Mapping[JobPlace, float | No
     return tuple(lines)
 
 
-def estimate_restore(facts: ClusterFacts, amount: int, storages: Iterable[str], *, is_file: bool) -> CopyEstimate:
+def estimate_restore(facts: Cluster, amount: int, storages: Iterable[str], *, is_file: bool) -> CopyEstimate:
     """Estimate the restore of a backup of *amount* bytes, which reads or writes *storages*.
 
     A file is compressed, so its estimate is a lower bound. Proxmox Backup Server has its own limits instead of bwlimit.
     """
-    datacenter, known = _datacenter_option(facts), replication_view(facts).storages.or_else({})
+    datacenter, known = _datacenter_option(facts), facts.storages.or_else({})
     limited = (known[name] for name in storages if is_file and name in known)
     limit = _storage_limit(limited, _limit(datacenter, "restore"), "restore")
     seconds = amount / (limit or ASSUMED_RATE)
@@ -141,6 +140,6 @@ def _limit(option: str | None, operation: str = "migration") -> float | None:
 
 
 @cached_per_facts
-def _datacenter_option(facts: ClusterFacts) -> str | None:
+def _datacenter_option(facts: Cluster) -> str | None:
     options = (node[BANDWIDTH_LIMITS].or_none for node in facts.responding_nodes)
     return next((option for option in options if option is not None), None)

@@ -12,12 +12,11 @@ from functools import partial
 
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import VerboseRetry
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.runs.detached import TASKS
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guests_by_vmid
 from pvefleet.model.runs.detached_tasks import task_on
 
 _READS = frozenset({GUEST_CONFIGS, GUESTS, TASKS})
@@ -29,9 +28,7 @@ def debug_retry(containers: Mapping[str, int]) -> VerboseRetry | None:
     return VerboseRetry(_READS, partial(_debug_starts, containers=containers), _SUCCEEDED) if containers else None
 
 
-def _debug_starts(
-    facts: ClusterFacts, commands: Sequence[Command], *, containers: Mapping[str, int]
-) -> tuple[Command, ...]:
+def _debug_starts(facts: Cluster, commands: Sequence[Command], *, containers: Mapping[str, int]) -> tuple[Command, ...]:
     return tuple(
         with_debug(command)
         for command in commands
@@ -40,14 +37,14 @@ def _debug_starts(
     )
 
 
-def _needs_debug_start(facts: ClusterFacts, node: str, task: str, vmid: int) -> bool:
+def _needs_debug_start(facts: Cluster, node: str, task: str, vmid: int) -> bool:
     """Check that LXC itself has failed to start a container that is known to be stopped and outside HA."""
-    failed, guest = task_on(facts, node=node, task=task), guests_by_vmid(facts).get(vmid)
+    failed, guest = task_on(facts, node=node, task=task), facts.guests_by_vmid.get(vmid)
     if failed is None or f"startup for container '{vmid}' failed" not in failed.last_lines:
         return False
     if guest is None or guest.conf is None or guest.conf.get("debug") == "1":
         return False
-    return guest.ha_managed is False and guest.node == node and guest.state is GuestState.STOPPED
+    return guest.ha_managed.is_no and guest.node == node and guest.state is GuestState.STOPPED
 
 
 def with_debug(command: Command) -> Command:

@@ -8,7 +8,6 @@ from itertools import islice
 
 from pvefleet.core.advice import Fix, remark
 from pvefleet.engine.steps import Diagnosis
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
@@ -19,12 +18,11 @@ from pvefleet.features.guests.placement.fit import Obstacle
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.replicas.jobs import JobPlace
 
-_Obstacles = Callable[[ClusterFacts, Guest], Iterable[Obstacle]]
+_Obstacles = Callable[[Cluster, Guest], Iterable[Obstacle]]
 _READS: Reads = frozenset({GUESTS, ROOM, LOCAL_VOLUMES, *REPLICA_READS})
 _TRANSFER_READS = _READS | transfer_fit.READS
 _MAX_GUESTS = 5
@@ -55,8 +53,8 @@ def placement_diagnosis(nodes: Mapping[int, str], running: Collection[int]) -> D
     An empty node name means that any node will do.
     """
 
-    def obstacles(facts: ClusterFacts, guest: Guest) -> Iterable[Obstacle]:
-        if guest.ha_managed and not guest.owner_down and nodes[guest.vmid] not in ("", guest.node):
+    def obstacles(facts: Cluster, guest: Guest) -> Iterable[Obstacle]:
+        if guest.ha_managed.is_yes and not guest.owner_down and nodes[guest.vmid] not in ("", guest.node):
             return prerequisites.migration_obstacles(facts, guest, nodes[guest.vmid])
         has_not_started = guest.vmid in running and guest.state is GuestState.STOPPED
         return prerequisites.start_obstacles(facts, guest) if has_not_started else ()
@@ -67,9 +65,9 @@ def placement_diagnosis(nodes: Mapping[int, str], running: Collection[int]) -> D
 def evacuation_diagnosis(node: str) -> Diagnosis:
     """Return the diagnosis of the migrations with which HA empties *node*. HA may have chosen any available node."""
 
-    def causes(facts: ClusterFacts) -> Fix:
-        vmids = [guest.vmid for guest in guest_inventory(facts).guests if guest.node == node and guest.ha_managed]
-        targets = sorted(build_ha_model(facts).available_nodes.or_else(frozenset()) - {node})
+    def causes(facts: Cluster) -> Fix:
+        vmids = [guest.vmid for guest in facts.guests if guest.node == node and guest.ha_managed.is_yes]
+        targets = sorted(facts.ha.available_nodes.or_else(frozenset()) - {node})
         return next(filter(None, (migration_diagnosis(vmids, target).find(facts) for target in targets)), ())
 
     return Diagnosis(_TRANSFER_READS | {HA}, causes)
@@ -82,8 +80,8 @@ def replication_diagnosis(place: JobPlace) -> Diagnosis:
     )
 
 
-def _causes(facts: ClusterFacts, *, vmids: frozenset[int], obstacles: _Obstacles) -> Fix:
-    guests = (guest for guest in guest_inventory(facts).guests if guest.vmid in vmids)
+def _causes(facts: Cluster, *, vmids: frozenset[int], obstacles: _Obstacles) -> Fix:
+    guests = (guest for guest in facts.guests if guest.vmid in vmids)
     causes = (
         (remark(f"{TYPE_LABELS[guest.type]} {guest.vmid}: {obstacle.why}"), *obstacle.fix)
         for guest in guests

@@ -6,13 +6,11 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Protocol
 
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.features.guests.steps.guest_marks import marked_guest
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import owners_for_change_on, unanimous_owners, why_owners_are_unconfirmed
-from pvefleet.model.guests.running import has_process, is_running
-from pvefleet.model.ha.state import build_ha_model
-from pvefleet.model.membership import lacks_pmxcfs, quorate_nodes, unresponsive_members
+from pvefleet.model.membership import lacks_pmxcfs, unresponsive_members
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 
@@ -32,18 +30,18 @@ class TargetedGuest(Protocol):
         """The node's name in hosts.toml."""
 
 
-def eligible_target_nodes(facts: ClusterFacts) -> tuple[str, ...]:
+def eligible_target_nodes(facts: Cluster) -> tuple[str, ...]:
     """Return the nodes that can receive guests, HA or not: quorate, available to HA and not in maintenance."""
-    ha = build_ha_model(facts)
+    ha = facts.ha
     usable = set(ha.available_nodes.value) - set(ha.manager.maintenance_requested if ha.manager else ())
     return tuple(
         node.name
-        for node in quorate_nodes(facts)
+        for node in facts.quorate_nodes
         if node.name in usable and ha.node_states.get(node.name) != "maintenance"
     )
 
 
-def all_members_responded(facts: ClusterFacts, *, except_nodes: Collection[str]) -> Verdict:
+def all_members_responded(facts: Cluster, *, except_nodes: Collection[str]) -> Verdict:
     """Check that every cluster member has responded, except for the nodes in *except_nodes*."""
     unresponsive = [name for name in unresponsive_members(facts) if name not in except_nodes]
     return unmet(f"cluster member {', '.join(unresponsive)} is unreachable") if unresponsive else MET
@@ -52,13 +50,13 @@ def all_members_responded(facts: ClusterFacts, *, except_nodes: Collection[str])
 OWNERS_DISAGREE = unmet("the quorate nodes do not all report the same guest ownership")
 
 
-def _unknown_owners(facts: ClusterFacts, node: str) -> Verdict:
+def _unknown_owners(facts: Cluster, node: str) -> Verdict:
     if any(member.name == node and lacks_pmxcfs(member) for member in facts.responding_nodes):
         return unmet(f"/etc/pve on {node} could not be read")
     return unmet(why) if (why := why_owners_are_unconfirmed(facts)) else OWNERS_DISAGREE
 
 
-def still_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+def still_owns(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* still owns all of these guests."""
     known = owners_for_change_on(facts, node).or_none
     if known is None:
@@ -67,7 +65,7 @@ def still_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdi
     return unmet(f"{node} no longer owns {format_vmids(moved)}") if moved else MET
 
 
-def no_longer_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+def no_longer_owns(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* no longer owns any of these guests, regardless of their new owner."""
     known = owners_for_change_on(facts, node).or_none
     if known is None:
@@ -76,28 +74,28 @@ def no_longer_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> V
     return unmet(f"{node} still owns {format_vmids(left)}") if left else MET
 
 
-def nodes_running(nodes: Iterable[NodeFacts], vmid: int, kind: str = "") -> tuple[str, ...]:
+def nodes_running(nodes: Iterable[ClusterNode], vmid: int, kind: str = "") -> tuple[str, ...]:
     """Return those *nodes* on which the guest has a process. Without *kind*, both a VM and a container count."""
     return tuple(
         node.name
         for node in nodes
-        if (running := node[GUESTS].processes.or_none) is not None
+        if (running := node.guest_processes.or_none) is not None
         if any(vmid in running.of_type(guest_type) for guest_type in ((kind,) if kind else ("qemu", "lxc")))
     )
 
 
-def runs_on_none_of(nodes: Sequence[NodeFacts], vmid: int, kind: str = "", *, except_node: str = "") -> Verdict:
+def runs_on_none_of(nodes: Sequence[ClusterNode], vmid: int, kind: str = "", *, except_node: str = "") -> Verdict:
     """Check that the running guests of all *nodes* were read, and that only *except_node* may be running this guest.
 
     A running instance fails permanently, even if another node was not read.
     """
     if others := [name for name in nodes_running(nodes, vmid, kind) if name != except_node]:
         return failed_permanently(f"guest {vmid} is running on {others[0]}")
-    unread = [node.name for node in nodes if not node[GUESTS].processes.is_read]
+    unread = [node.name for node in nodes if not node.guest_processes.is_read]
     return unmet(f"the running guests on {unread[0]} could not be read") if unread else MET
 
 
-def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[TargetedGuest], previous_owner: str = "") -> Verdict:
+def runs_nowhere_else(facts: Cluster, *, guests: Iterable[TargetedGuest], previous_owner: str = "") -> Verdict:
     """Check that no responding node other than its target is running one of these guests.
 
     Hosts outside the cluster count, because a removed node may still run the guest. A step may wait for it to stop.
@@ -113,45 +111,45 @@ def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[TargetedGuest], p
     return MET
 
 
-def is_running_on_target(facts: ClusterFacts, guest: TargetedGuest) -> bool:
+def is_running_on_target(facts: Cluster, guest: TargetedGuest) -> bool:
     """Return whether the guest is known to be running on its target node."""
-    return bool(is_running(facts, guest.target, guest.vmid))
+    return facts.is_running(guest.vmid, on=guest.target).is_yes
 
 
-def has_quorum(facts: ClusterFacts, *, node: str) -> Verdict:
+def has_quorum(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* has responded and is a quorate cluster member."""
     if not any(member.name == node for member in facts.responding_nodes):
         return unmet(f"{node} could not be read")
     return (
         MET
-        if any(member.name == node for member in quorate_nodes(facts))
+        if any(member.name == node for member in facts.quorate_nodes)
         else unmet(f"{node} is not a quorate cluster member")
     )
 
 
-def is_quorate_and_owners_agree(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_quorate_and_owners_agree(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* is quorate and that all quorate nodes agree on which node owns each guest."""
     member = has_quorum(facts, node=node)
     return _unknown_owners(facts, node) if member.met and not owners_for_change_on(facts, node).is_read else member
 
 
-def does_not_run(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+def does_not_run(facts: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that the guest is known to have no process on *node*."""
-    found = has_process(facts, node, vmid)
-    if found is None:
+    found = facts.has_process(vmid, on=node)
+    if found.is_unknown:
         return unmet(f"the running guests on {node} could not be read")
-    return unmet(f"guest {vmid} is running on {node}") if found else MET
+    return unmet(f"guest {vmid} is running on {node}") if found.is_yes else MET
 
 
-def runs_on(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+def runs_on(facts: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that the guest is running on *node*."""
-    found = is_running(facts, node, vmid)
-    if found is None:
+    found = facts.is_running(vmid, on=node)
+    if found.is_unknown:
         return unmet(f"the running guests of {node} could not be read")
-    return MET if found else unmet(f"guest {vmid} is not running yet")
+    return MET if found.is_yes else unmet(f"guest {vmid} is not running yet")
 
 
-def arrived_on_target(facts: ClusterFacts, *, guest: TargetedGuest, runs: bool) -> Verdict:
+def arrived_on_target(facts: Cluster, *, guest: TargetedGuest, runs: bool) -> Verdict:
     """Check that the target node owns the guest, that the guest is unlocked and, with *runs*, that it is running."""
     known = owners_for_change_on(facts, guest.target).or_none
     if known is None:
@@ -164,7 +162,7 @@ def arrived_on_target(facts: ClusterFacts, *, guest: TargetedGuest, runs: bool) 
     return unmet(f"guest {guest.vmid} is not running yet") if runs and not is_running_on_target(facts, guest) else MET
 
 
-def is_unlocked_on_target(facts: ClusterFacts, *, guest: TargetedGuest) -> Verdict:
+def is_unlocked_on_target(facts: Cluster, *, guest: TargetedGuest) -> Verdict:
     """Check that the guest has no lock on its target node."""
     found = marked_guest(facts, node=guest.target, vmid=guest.vmid)
     if found is None or found.conf is None:

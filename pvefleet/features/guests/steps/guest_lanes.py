@@ -8,11 +8,11 @@ from dataclasses import dataclass, replace
 from pvefleet.engine.commands import UNLIMITED, Command, Queued
 from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.steps import Step
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.storages import shared_storages
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 READS = frozenset({GUEST_MARKS, TASKS})
@@ -97,6 +97,6 @@ class PlacedGuest:
         return Lane(tuple(steps), (Use(f"node:{self.node}", limits.node + ahead), *storages), queued=True)
 
 
-def place_of(facts: ClusterFacts, guest: Guest) -> PlacedGuest:
+def place_of(facts: Cluster, guest: Guest) -> PlacedGuest:
     """Return the guest with its node and shared storages. *facts* must hold REPLICATION."""
     return PlacedGuest(guest.vmid, guest.type, guest.node, shared_storages(facts, guest))

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from parsers.task_index import Task
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS, MarkedGuest
 from pvefleet.model import cluster_health
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.inventory import CLONE_LOCKS, CLONE_TASKS, CONSOLE_TASKS, held_by_backup
 from pvefleet.model.runs.detached_tasks import is_not_running, task_on
 from pvefleet.model.verdict import MET, Verdict, blocked, failed_permanently, unmet
@@ -37,7 +37,7 @@ class _Index:
 
 
 @cached_per_facts
-def _index(facts: ClusterFacts) -> _Index:
+def _index(facts: Cluster) -> _Index:
     marks_by_node = [(node.name, marks) for node in facts.responding_nodes if (marks := node.get(GUEST_MARKS))]
     return _Index(
         {(name, guest.vmid): guest for name, marks in marks_by_node for guest in marks.guests.or_else(())},
@@ -46,25 +46,25 @@ def _index(facts: ClusterFacts) -> _Index:
     )
 
 
-def marked_guest(facts: ClusterFacts, *, node: str, vmid: int) -> MarkedGuest | None:
+def marked_guest(facts: Cluster, *, node: str, vmid: int) -> MarkedGuest | None:
     """Return a guest of *node*, or None if the node has no such guest or was not read."""
     return _index(facts).guests.get((node, vmid))
 
 
-def _has_listed_guests(facts: ClusterFacts, node: str) -> bool:
+def _has_listed_guests(facts: Cluster, node: str) -> bool:
     owner = facts.responding_node(node)
     marks = owner.get(GUEST_MARKS) if owner else None
     return marks is not None and marks.guests.is_read
 
 
-def why_unread(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+def why_unread(facts: Cluster, *, node: str, vmid: int) -> Verdict:
     """Return the verdict of a check that lacks the guest's configuration. A guest that has left does not come back."""
     if _has_listed_guests(facts, node) and marked_guest(facts, node=node, vmid=vmid) is None:
         return blocked(f"guest {vmid} is no longer on {node}")
     return unmet(f"the configuration of guest {vmid} could not be read on {node}")
 
 
-def is_free_to_change(facts: ClusterFacts, *, node: str, vmid: int, removable_locks: tuple[str, ...] = ()) -> Verdict:
+def is_free_to_change(facts: Cluster, *, node: str, vmid: int, removable_locks: tuple[str, ...] = ()) -> Verdict:
     """Check that the guest is on *node*, unlocked and not being replicated, and that /etc/pve is writable.
 
     A lock that a running task holds and a replication run can be waited for. The locks in *removable_locks* do not
@@ -91,7 +91,7 @@ def is_free_to_change(facts: ClusterFacts, *, node: str, vmid: int, removable_lo
     return unmet(f"{name} is being replicated") if vmid in _index(facts).syncing else MET
 
 
-def is_not_locked_by_task(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+def is_not_locked_by_task(facts: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that no running task holds the guest's lock on *node*. A stale lock passes, and so does a missing guest."""
     if not _has_listed_guests(facts, node):
         return unmet(f"the guests on {node} could not be read")
@@ -101,7 +101,7 @@ def is_not_locked_by_task(facts: ClusterFacts, *, node: str, vmid: int) -> Verdi
     return MET
 
 
-def lock_holding_tasks(facts: ClusterFacts, guest: MarkedGuest) -> tuple[Task, ...]:
+def lock_holding_tasks(facts: Cluster, guest: MarkedGuest) -> tuple[Task, ...]:
     """Return the tasks that may hold a guest's lock, including multi-guest backups and clones of another guest."""
     lock = guest.conf.get("lock") if guest.conf else None
     backed_up = guest.conf is not None and held_by_backup(guest.conf)
@@ -114,7 +114,7 @@ def lock_holding_tasks(facts: ClusterFacts, guest: MarkedGuest) -> tuple[Task, .
     )
 
 
-def has_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str, existed: bool = False) -> Verdict:
+def has_snapshot(facts: Cluster, *, node: str, vmid: int, name: str, existed: bool = False) -> Verdict:
     """Check that the guest has the complete snapshot *name*. Locks are ignored, because later tasks also set them.
 
     *existed* means that the plan has seen the snapshot, so that no task is going to create it.
@@ -131,7 +131,7 @@ def has_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str, existe
     return MET
 
 
-def lacks_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Verdict:
+def lacks_snapshot(facts: Cluster, *, node: str, vmid: int, name: str) -> Verdict:
     """Check that the guest is known to have no snapshot *name*."""
     guest = marked_guest(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
@@ -140,7 +140,7 @@ def lacks_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> V
     return unmet(f"{TYPE_LABELS[guest.type]} {vmid} still has snapshot {name}") if exists else MET
 
 
-def has_no_incomplete_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Verdict:
+def has_no_incomplete_snapshot(facts: Cluster, *, node: str, vmid: int, name: str) -> Verdict:
     """Check that no interrupted task has left a snapshot *name*, whose name Proxmox VE does not use again."""
     guest = marked_guest(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
@@ -151,7 +151,7 @@ def has_no_incomplete_snapshot(facts: ClusterFacts, *, node: str, vmid: int, nam
     return unmet(why) if lock_holding_tasks(facts, guest) else failed_permanently(why)
 
 
-def is_unlocked(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+def is_unlocked(facts: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that the guest is known to have no lock."""
     guest = marked_guest(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
@@ -160,9 +160,7 @@ def is_unlocked(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
     return unmet(f"{TYPE_LABELS[guest.type]} {vmid} is locked ({lock})") if lock else MET
 
 
-def snapshot_task_succeeded(
-    facts: ClusterFacts, *, node: str, vmid: int, task: str, name: str, creates: bool
-) -> Verdict:
+def snapshot_task_succeeded(facts: Cluster, *, node: str, vmid: int, task: str, name: str, creates: bool) -> Verdict:
     """Check that the task that creates (with *creates*) or deletes the snapshot *name* has not failed.
 
     A failed task that left neither a lock of its own nor an incomplete snapshot counts as undone. *facts* must hold

@@ -15,7 +15,6 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.steps import Diagnosis, OnResume, VerificationStep
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
@@ -23,6 +22,7 @@ from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps.diagnosis import placement_diagnosis
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.state_deviations import Deviation, GuestPromise, Outlook, deviations
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.verdict import MET, Blocker, Check, Verdict, blocked, unmet
 
@@ -107,12 +107,12 @@ def reads_for(promises: Sequence[GuestPromise]) -> Reads:
     return READS if promises else frozenset()
 
 
-def guests_as_promised(facts: ClusterFacts, *, promises: Sequence[GuestPromise], open_run: bool = False) -> Verdict:
+def guests_as_promised(facts: Cluster, *, promises: Sequence[GuestPromise], open_run: bool = False) -> Verdict:
     """Check that every guest is in its promised state. The verdict is final if waiting cannot help a guest."""
     return _verdict(deviations(facts, promises, open_run=open_run))
 
 
-def as_promised_after_task(facts: ClusterFacts, *, task_ended: Check, promise: GuestPromise) -> Verdict:
+def as_promised_after_task(facts: Cluster, *, task_ended: Check, promise: GuestPromise) -> Verdict:
     """Check a promise once the run's own task for the guest has ended. Until then the guest is not judged."""
     task = task_ended(facts)
     if not (task.met or task.final):
@@ -123,18 +123,18 @@ def as_promised_after_task(facts: ClusterFacts, *, task_ended: Check, promise: G
     return task if verdict.met else replace(task, why=f"{task.why}; {verdict.why}")
 
 
-def _as_promised_or_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise], open_run: bool) -> Verdict:
+def _as_promised_or_in_transition(facts: Cluster, *, promises: Sequence[GuestPromise], open_run: bool) -> Verdict:
     """Check the promises. If a transition outlasts the step's timeout, the engine returns to the gate and waits."""
     found = deviations(facts, promises, open_run=open_run)
     return replace(_verdict(found), transient=_in_transition(found))
 
 
-def _no_guest_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
+def _no_guest_in_transition(facts: Cluster, *, promises: Sequence[GuestPromise]) -> Verdict:
     found = deviations(facts, promises)
     return unmet(_verdict(found).why) if _in_transition(found) else MET
 
 
-def _no_guest_in_ha_error(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
+def _no_guest_in_ha_error(facts: Cluster, *, promises: Sequence[GuestPromise]) -> Verdict:
     return _verdict([deviation for deviation in deviations(facts, promises) if deviation.outlook is Outlook.HA_ERROR])
 
 

@@ -6,20 +6,19 @@ from collections.abc import Iterator
 
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.steps import guest_marks
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
 
 
-def guest_repairs(facts: ClusterFacts, *, promise: GuestPromise) -> Iterator[NextStep]:
+def guest_repairs(facts: Cluster, *, promise: GuestPromise) -> Iterator[NextStep]:
     """Yield the repairs in order: a second instance, the lock of a migration, and a guest that should be running.
 
     *facts* must hold GUESTS, and GUEST_MARKS for the lock. Each command checks again that no task uses the guest.
     """
-    inventory, vmid, label = guest_inventory(facts), promise.vmid, promise.label
-    guest = guests_by_vmid(facts).get(vmid)
+    inventory, vmid, label = facts.guest_inventory, promise.vmid, promise.label
+    guest = facts.guests_by_vmid.get(vmid)
     if guest is None or guest.state is GuestState.UNKNOWN:
         return
     marked = guest_marks.marked_guest(facts, node=guest.node, vmid=vmid)

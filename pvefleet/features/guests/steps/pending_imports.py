@@ -15,16 +15,15 @@ from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import END_IMPORT_ORDER, IMPORT_PENDING
 from pvefleet.core.findings.output import SAFETY_SOURCE_UNREAD
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.pending_imports import PendingImport, Role
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.steps.import_commands import end_imports_lines
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
-from pvefleet.model.membership import quorate_nodes, unresponsive_members
+from pvefleet.model.membership import unresponsive_members
 from pvefleet.model.nodes.health import unread_source_findings
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.verdict import MET, Blocker, Verdict, blocked, unmet
 
 if TYPE_CHECKING:
@@ -34,13 +33,13 @@ Place = tuple[str, int]
 """A node and a VMID."""
 
 
-def import_processes(facts: ClusterFacts, node: str) -> tuple[PendingImport, ...] | None:
+def import_processes(facts: Cluster, node: str) -> tuple[PendingImport, ...] | None:
     """Return all import processes on *node*, or None if they are unknown. *facts* must hold GUESTS."""
-    seen = next((member[GUESTS].imports for member in facts.responding_nodes if member.name == node), None)
+    seen = next((member.pending_imports for member in facts.responding_nodes if member.name == node), None)
     return seen.or_none if seen else None
 
 
-def imports_into(facts: ClusterFacts, node: str, vmids: Collection[int]) -> tuple[PendingImport, ...] | None:
+def imports_into(facts: Cluster, node: str, vmids: Collection[int]) -> tuple[PendingImport, ...] | None:
     """Return the processes on *node* that import into volumes of these guests, or None if they are unknown."""
     processes = import_processes(facts, node)
     if processes is None:
@@ -48,18 +47,19 @@ def imports_into(facts: ClusterFacts, node: str, vmids: Collection[int]) -> tupl
     return tuple(process for process in processes if process.vmid in vmids and _writes_to_storage(facts, process))
 
 
-def _writes_to_storage(facts: ClusterFacts, process: PendingImport) -> bool:
+def _writes_to_storage(facts: Cluster, process: PendingImport) -> bool:
     """Tell an import from a backup tool's ``zfs recv`` into a dataset of the same name outside of any storage."""
     if process.role is Role.IMPORT:
         return True
-    for node in facts.responding_nodes:
-        if (storages := node[REPLICATION].storages.or_none) is not None:
-            return any(storage.get("pool") == process.volume.rpartition("/")[0] for storage in storages)
+    if facts.storages.is_read:
+        return any(
+            storage.get("pool") == process.volume.rpartition("/")[0] for storage in facts.storages.value.values()
+        )
     # Without storage.cfg, go by the form in which Proxmox VE passes the dataset.
     return f" -- {process.volume}" in process.command
 
 
-def no_import_pending(facts: ClusterFacts, *, places: Iterable[Place]) -> Verdict:
+def no_import_pending(facts: Cluster, *, places: Iterable[Place]) -> Verdict:
     """Check that no import into a guest's volumes is pending on its node in *places*."""
     for node, vmid in places:
         processes = imports_into(facts, node, (vmid,))
@@ -76,15 +76,15 @@ def with_import_gate(step: ActionStep, *places: Place) -> ActionStep:
     return step.with_gate(partial(no_import_pending, places=places), reads={GUESTS})
 
 
-def ha_start_places(facts: ClusterFacts, vmids: Iterable[int]) -> Iterator[Place]:
+def ha_start_places(facts: Cluster, vmids: Iterable[int]) -> Iterator[Place]:
     """Yield where HA would start each guest: on its owner, or on any node if the owner has left the cluster."""
-    owners, quorate = unanimous_owners(facts).or_else({}), [node.name for node in quorate_nodes(facts)]
+    owners, quorate = unanimous_owners(facts).or_else({}), [node.name for node in facts.quorate_nodes]
     members = {*quorate, *unresponsive_members(facts)}
     for vmid in vmids:
         yield from ((node, vmid) for node in ([owners[vmid]] if owners.get(vmid) in members else quorate))
 
 
-def no_import_where_ha_starts(facts: ClusterFacts, *, vmids: Iterable[int]) -> Verdict:
+def no_import_where_ha_starts(facts: Cluster, *, vmids: Iterable[int]) -> Verdict:
     """Check that no import is pending on a node on which HA would start one of these guests."""
     places = tuple(ha_start_places(facts, vmids))
     if unreachable := next((node for node, _ in places if node in unresponsive_members(facts)), None):
@@ -97,7 +97,7 @@ STALE_IMPORT_READS = frozenset({GUESTS, REPLICATION})
 """The sections that :func:`no_stale_import` needs."""
 
 
-def no_stale_import(facts: ClusterFacts, *, places: Iterable[Place]) -> Verdict:
+def no_stale_import(facts: Cluster, *, places: Iterable[Place]) -> Verdict:
     """Check that each import in *places* has a live sender. A transfer can begin or end during a poll."""
     for node, vmid in places:
         verdict = no_import_pending(facts, places=((node, vmid),))
@@ -110,9 +110,9 @@ def no_stale_import(facts: ClusterFacts, *, places: Iterable[Place]) -> Verdict:
     return MET
 
 
-def _is_abandoned_replication(facts: ClusterFacts, vmid: int, processes: Sequence[PendingImport]) -> bool:
+def _is_abandoned_replication(facts: Cluster, vmid: int, processes: Sequence[PendingImport]) -> bool:
     """Return whether imports without a live sender are those of a replication, and the owner's jobs are known."""
-    view = replication_view(facts)
+    view = facts.replication
     owner = view.owners.get(view.node_of(vmid))
     if owner is None or owner.running is None or owner.states is None:
         return False
@@ -123,12 +123,12 @@ def _blocker(node: str, processes: Sequence[PendingImport]) -> Blocker:
     return Blocker(find_fix=lambda _facts: end_import_fix(node, processes))
 
 
-def stale_import_findings(facts: ClusterFacts, places: Iterable[Place]) -> Iterator[Finding]:
+def stale_import_findings(facts: Cluster, places: Iterable[Place]) -> Iterator[Finding]:
     """Yield the findings that refuse a plan whose gate :func:`no_stale_import` would fail."""
     return blocking_import_findings(facts, (place for place in places if not _has_live_sender(facts, *place)))
 
 
-def _has_live_sender(facts: ClusterFacts, node: str, vmid: int) -> bool:
+def _has_live_sender(facts: Cluster, node: str, vmid: int) -> bool:
     """Return whether the guest's imports on *node* all belong to a replication or migration that its owner is running.
 
     Proxmox VE's own lock keeps a migration from overtaking such a transfer.
@@ -136,7 +136,7 @@ def _has_live_sender(facts: ClusterFacts, node: str, vmid: int) -> bool:
     imports = [process for process in imports_into(facts, node, (vmid,)) or () if process.role is Role.IMPORT]
     if not imports:
         return False
-    view = replication_view(facts)
+    view = facts.replication
     owner = view.owners.get(view.node_of(vmid))
     if owner is None or owner.name == node:
         return False
@@ -148,7 +148,7 @@ def _has_live_sender(facts: ClusterFacts, node: str, vmid: int) -> bool:
     )
 
 
-def blocking_import_findings(facts: ClusterFacts, places: Iterable[Place]) -> Iterator[Finding]:
+def blocking_import_findings(facts: Cluster, places: Iterable[Place]) -> Iterator[Finding]:
     """Yield the findings that refuse a plan whose gate :func:`no_import_pending` would fail on a responding node."""
     unique = dict.fromkeys(places)
     for node, vmid in unique:
@@ -157,34 +157,33 @@ def blocking_import_findings(facts: ClusterFacts, places: Iterable[Place]) -> It
     yield from unread_import_findings(facts, {node for node, _ in unique})
 
 
-def unread_import_findings(facts: ClusterFacts, nodes: Collection[str]) -> Iterator[Finding]:
+def unread_import_findings(facts: Cluster, nodes: Collection[str]) -> Iterator[Finding]:
     """Yield the finding that refuses a plan if one of these nodes has responded, but its imports are unknown."""
     responding = (node.name for node in facts.responding_nodes if node.name in nodes)
     if unread := [name for name in responding if import_processes(facts, name) is None]:
         yield SAFETY_SOURCE_UNREAD.finding("pending_imports", describe_unread(", ".join(unread)))
 
 
-def endangered_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def endangered_guest_findings(facts: Cluster) -> Iterator[Finding]:
     """Yield a finding for each guest with an import on the node that owns or runs the guest, as after HA recovery.
 
     Replication and migration within a cluster only import on other nodes.
     """
     for node in facts.responding_nodes:
-        imports = node[GUESTS].imports
+        imports = node.pending_imports
         if imports is None:
             continue
         yield from unread_source_findings(node, (imports,))
-        guests = node[GUESTS].processes.or_none
+        guests = node.guest_processes.or_none
         for vmid in sorted({process.vmid for process in imports.or_else(())}):
             processes = imports_into(facts, node.name, (vmid,))
             is_running = guests is not None and vmid in guests.with_process
-            if processes and (is_running or _owns(node, vmid)) and not _adds_new_volumes(processes, is_running):
+            if (
+                processes
+                and (is_running or vmid in node.own_vmids.or_else(()))
+                and not _adds_new_volumes(processes, is_running)
+            ):
                 yield _finding(node.name, processes, f"{'running ' if is_running else ''}guest {vmid}")
-
-
-def _owns(node: NodeFacts, vmid: int) -> bool:
-    owned = node.guests_owned.or_none
-    return owned is not None and any((guest.vmid, guest.node) == (vmid, node.pve_name) for guest in owned.guests)
 
 
 def _adds_new_volumes(processes: Sequence[PendingImport], is_running: bool) -> bool:

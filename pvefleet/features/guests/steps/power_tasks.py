@@ -13,10 +13,10 @@ from dataclasses import dataclass
 
 from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.formatting import span
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 
 READS = frozenset({GUEST_CONFIGS, GUEST_TASKS})
 _TYPE = re.compile(r"(?:qm|vz)(start|stop|shutdown|reboot)")
@@ -56,16 +56,16 @@ class PowerTask:
         )
 
 
-def power_tasks(facts: ClusterFacts, node: str, vmid: int) -> Sequence[PowerTask]:
+def power_tasks(facts: Cluster, node: str, vmid: int) -> Sequence[PowerTask]:
     """Return the guest's running tasks on *node*, the oldest first. *facts* must hold :data:`READS`."""
     return _by_guest(facts).get((node, str(vmid)), ())
 
 
 @cached_per_facts
-def _by_guest(facts: ClusterFacts) -> Mapping[tuple[str, str], Sequence[PowerTask]]:
+def _by_guest(facts: Cluster) -> Mapping[tuple[str, str], Sequence[PowerTask]]:
     found: dict[tuple[str, str], list[PowerTask]] = {}
     for node in facts.responding_nodes:
-        running = node[GUEST_CONFIGS].tasks.or_else(())
+        running = node.running_tasks.or_else(())
         listing = seen.or_none if (seen := node.get(GUEST_TASKS)) else None
         for upid in sorted((task.upid for task in running), key=lambda upid: upid.starttime):
             if match := _TYPE.fullmatch(upid.type):

@@ -10,7 +10,6 @@ from functools import partial
 
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Access
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests import providers
@@ -19,17 +18,14 @@ from pvefleet.features.guests.provider_findings import (
     planned_storage_findings,
     running_dependents,
 )
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 READS = providers.READS | {HA}
 
 
-def with_provider_gate(
-    step: ActionStep, observe: Callable[[Reads], ClusterFacts], accepted: Collection[str]
-) -> ActionStep:
+def with_provider_gate(step: ActionStep, observe: Callable[[Reads], Cluster], accepted: Collection[str]) -> ActionStep:
     """Return *step* with the gate if it stops a provider. Other steps need no further facts."""
     vmids = {
         target.vmid
@@ -41,7 +37,7 @@ def with_provider_gate(
     facts = observe(READS)
     found = providers.current_providers(facts)
     # A guest must stay stoppable without /etc/pve, but a node waits until it is known what it provides.
-    may_provide = bool(step.stops_node) and not replication_view(facts).storages.is_read
+    may_provide = bool(step.stops_node) and not facts.storages.is_read
     # A providing guest can move to the node before the node is stopped.
     if not may_provide and not any(step.stops_node or provider.vmid in vmids for provider in found.all):
         return step
@@ -51,12 +47,12 @@ def with_provider_gate(
 
 
 def providers_can_stop(
-    facts: ClusterFacts, *, nodes: Collection[str], vmids: Collection[int], accepted: Collection[str]
+    facts: Cluster, *, nodes: Collection[str], vmids: Collection[int], accepted: Collection[str]
 ) -> Verdict:
     """Check that no running guest loses its disks, and that quorum holds, if *nodes* and the guests *vmids* stop."""
-    if not replication_view(facts).storages.is_read or not guest_inventory(facts).known:
+    if not facts.storages.is_read or not facts.guest_inventory.known:
         return unmet("storage.cfg or the guest list could not be read, so it is unknown which guests lose their disks")
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     running = {vmid for vmid in vmids if vmid in guests and guests[vmid].state is not GuestState.STOPPED}
     outage = providers.outage_of(facts, nodes=nodes, vmids=running)
     findings = (

@@ -15,7 +15,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD
 from pvefleet.core.findings.quorum import HA_STARTS_SECOND_INSTANCE, NODE_ID_IN_USE, QUORUM_STARTS_SECOND_INSTANCE
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.observation import ProblemKind
@@ -26,11 +25,11 @@ from pvefleet.features.guests.comparison.compare import INSTANCE_READS, compare_
 from pvefleet.features.guests.comparison.model import Difference, Instance
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
-from pvefleet.model.guests.running import has_process
-from pvefleet.model.ha.state import HaModel, build_ha_model
-from pvefleet.model.membership import membership, quorate_nodes, unresponsive_members
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.model.ha.state import HaModel
+from pvefleet.model.membership import unresponsive_members
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.standing import Standing
 from pvefleet.model.services import ServiceState
 
@@ -72,7 +71,7 @@ class ReleasedStarts:
     repairs_pmxcfs: bool = False
     assumed: tuple[int, ...] | None = None
 
-    def reads(self, facts: ClusterFacts) -> Reads:
+    def reads(self, facts: Cluster) -> Reads:
         """Return what must be polled. Other clusters are read only if a guest starts."""
         if not self._gaining(facts):
             return Reads()
@@ -80,7 +79,7 @@ class ReleasedStarts:
             return READS | INSTANCE_READS | standby.READS
         return READS
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         """Yield why a guest must not start, and the sources without which that is unknown."""
         gaining = self._gaining(facts)
         if not gaining:
@@ -97,7 +96,7 @@ class ReleasedStarts:
         yield from blocking_import_findings(facts, places)
         yield from standby.unread_findings(facts)
 
-    def describe(self, facts: ClusterFacts) -> Iterator[str]:
+    def describe(self, facts: Cluster) -> Iterator[str]:
         """Yield the lines of a plan that name the guests."""
         gaining = self._gaining(facts)
         if not gaining or not _has_sections(facts):
@@ -117,18 +116,18 @@ class ReleasedStarts:
                 lines.append(f"unknown which guests will start on {name}: the node was not read")
             elif _waiting_guests(node) is None:
                 lines.append(f"unknown which onboot guests will start on {name}: its tasks or guests could not be read")
-        if not self.prevents_ha and not build_ha_model(facts).resources.is_read:
+        if not self.prevents_ha and not facts.ha.resources.is_read:
             lines.append("unknown which guests HA will start: the HA resources could not be read")
         yield from lines or ["no guest will start by itself when quorum is restored"]
 
-    def _gaining(self, facts: ClusterFacts) -> tuple[str, ...]:
+    def _gaining(self, facts: Cluster) -> tuple[str, ...]:
         """Return those of the nodes that are not known to have quorum already."""
-        main = membership(facts).main
+        main = facts.membership.main
         names = () if self.prevents_all else self.nodes or (main.viewers if main else ())
         return tuple(name for name in names if self._gains_quorum(facts, name))
 
-    def _gains_quorum(self, facts: ClusterFacts, name: str) -> bool:
-        members, node = membership(facts), facts.responding_node(name)
+    def _gains_quorum(self, facts: Cluster, name: str) -> bool:
+        members, node = facts.membership, facts.responding_node(name)
         if node is None:
             return not (members.main and members.main.quorate and name in unresponsive_members(facts))
         if self.repairs_pmxcfs and node.quorum.or_none and not node.quorum.value.quorate:
@@ -138,8 +137,8 @@ class ReleasedStarts:
             return False
         return not is_pmxcfs_writable(facts, node=name).met
 
-    def _starts(self, facts: ClusterFacts) -> list[_Start]:
-        gaining, ha = self._gaining(facts), build_ha_model(facts)
+    def _starts(self, facts: Cluster) -> list[_Start]:
+        gaining, ha = self._gaining(facts), facts.ha
         has_lrm = not self.prevents_ha and any(_runs_lrm(ha, name) for name in gaining)
         starts = list(_ha_starts(ha, gaining, self.nodes or gaining)) if has_lrm else []
         for node in facts.responding_nodes:
@@ -151,27 +150,27 @@ class ReleasedStarts:
             if waiting is None or (has_lrm and not ha.resources.is_read):
                 assumed = set(self.assumed or ()) - managed - set(waiting or ())
                 starts += [_Start(waiting is not None, node.name, vmid, is_assumed=True) for vmid in assumed]
-        stopped = (start for start in starts if not has_process(facts, start.owner, start.vmid))
+        stopped = (start for start in starts if not facts.has_process(start.vmid, on=start.owner).is_yes)
         return sorted(start for start in stopped if start.vmid not in self.prevented)
 
-    def _unread_findings(self, facts: ClusterFacts, *, has_starts: bool) -> Iterator[Finding]:
+    def _unread_findings(self, facts: Cluster, *, has_starts: bool) -> Iterator[Finding]:
         gaining, nodes = self._gaining(facts), facts.responding_nodes
         names = [node.name for node in nodes if node.name in gaining and _waiting_guests(node) is None]
         if names and self.assumed is None:
             message = f"could not determine which onboot guests will start on {listed(names)}"
             yield REQUIRED_SOURCE_UNREAD.finding("machine_states", message)
-        if has_starts and (names := [node.name for node in nodes if not node[GUESTS].processes.is_read]):
+        if has_starts and (names := [node.name for node in nodes if not node.guest_processes.is_read]):
             message = f"could not determine whether the guests that will start are running on {listed(names)}"
             yield REQUIRED_SOURCE_UNREAD.finding("guest_processes", message)
 
 
-def _waiting_guests(node: NodeFacts) -> Sequence[int] | None:
+def _waiting_guests(node: ClusterNode) -> Sequence[int] | None:
     """Return the guests for which the node's ``startall`` waits; None if they are unknown."""
     states = node[MACHINE_STATES].or_none
     return None if states is None else states.waiting_guests
 
 
-def _left_to_ha(ha: HaModel, node: NodeFacts) -> set[int]:
+def _left_to_ha(ha: HaModel, node: ClusterNode) -> set[int]:
     """Return the guests that ``startall`` skips, whether it reads the node's own HA resources or the cluster's."""
     files = node[HA].files.or_none
     cluster = tuple(ha.resources.or_else({}).values())
@@ -183,7 +182,7 @@ def _managed(resources: Sequence[HaResource]) -> set[int]:
     return {resource.vmid for resource in resources if resource.state != "ignored" and resource.vmid is not None}
 
 
-def _has_sections(facts: ClusterFacts) -> bool:
+def _has_sections(facts: Cluster) -> bool:
     return all(node.sections >= READS for node in facts.responding_nodes)
 
 
@@ -210,19 +209,19 @@ def _runs_lrm(ha: HaModel, node: str) -> bool:
     return not any(lrm.name == node and lrm.units and lrm.units.lrm is ServiceState.STOPPED for lrm in ha.lrms)
 
 
-def _is_member_elsewhere(facts: ClusterFacts, name: str) -> bool:
+def _is_member_elsewhere(facts: Cluster, name: str) -> bool:
     """Check that corosync is not running on the host, although a quorate node sees a member with its node ID."""
-    node, quorate = facts.responding_node(name), {member.name for member in quorate_nodes(facts)}
+    node, quorate = facts.responding_node(name), {member.name for member in facts.quorate_nodes}
     is_stopped = node is not None and node.quorum.kind is ProblemKind.FAILED
-    return is_stopped and not quorate.isdisjoint(membership(facts).seen_by(name))
+    return is_stopped and not quorate.isdisjoint(facts.membership.seen_by(name))
 
 
-def _second_instance_findings(facts: ClusterFacts, starts: list[_Start], gaining: Sequence[str]) -> Iterator[Finding]:
+def _second_instance_findings(facts: Cluster, starts: list[_Start], gaining: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding for each node on which a guest would start that exists elsewhere.
 
     Without quorum, a guest can be neither held nor reconfigured. The fixes therefore stop what would start the guest.
     """
-    elsewhere, ha = _instances_elsewhere(facts, starts), build_ha_model(facts)
+    elsewhere, ha = _instances_elsewhere(facts, starts), facts.ha
     conflicts: dict[tuple[bool, str], dict[int, str]] = {}
     for start in starts:
         if conflict := elsewhere.get(start.vmid) or _other_owner(facts, start):
@@ -235,7 +234,7 @@ def _second_instance_findings(facts: ClusterFacts, starts: list[_Start], gaining
         yield kind.finding(node, message, list(reasons.values()), affected=reasons)
 
 
-def _instances_elsewhere(facts: ClusterFacts, starts: Sequence[_Start]) -> dict[int, str]:
+def _instances_elsewhere(facts: Cluster, starts: Sequence[_Start]) -> dict[int, str]:
     """Return a clause for each guest that runs or would start on another node, or that a standby has taken over."""
     comparison = compare_with_config(facts)
     found = {pair.original.vmid: pair.description for pair in standby.second_instances(facts)}
@@ -250,21 +249,20 @@ def _instances_elsewhere(facts: ClusterFacts, starts: Sequence[_Start]) -> dict[
     return found
 
 
-def _has_cluster_vmid(facts: ClusterFacts, instance: Instance) -> bool:
+def _has_cluster_vmid(facts: Cluster, instance: Instance) -> bool:
     """Check that the VMID alone identifies the process. A host outside the cluster may have unrelated guests."""
     if not instance.is_outside:
         return True
     # A separated member moves its configurations away before it rejoins, while its guests keep running.
-    owned = facts.node(instance.node).guests_owned.or_none
-    has_config = owned is not None and any(guest.vmid == instance.vmid for guest in owned.guests)
-    return hosts_outside_cluster(facts)[instance.node] is Standing.HALF_JOINED and not has_config
+    has_config = any(guest.vmid == instance.vmid for guest in facts.node(instance.node).known_guests.or_else(()))
+    return facts.outside_hosts[instance.node] is Standing.HALF_JOINED and not has_config
 
 
-def _other_owner(facts: ClusterFacts, start: _Start) -> str:
+def _other_owner(facts: Cluster, start: _Start) -> str:
     """Return a clause if the quorate partition does not assign the guest to the member that would start it."""
-    ha = build_ha_model(facts)
-    is_authoritative = any(node.name == ha.source_node for node in quorate_nodes(facts))
-    if not ha.guests.is_read or not is_authoritative or start.owner in hosts_outside_cluster(facts):
+    ha = facts.ha
+    is_authoritative = any(node.name == ha.source_node for node in facts.quorate_nodes)
+    if not ha.guests.is_read or not is_authoritative or start.owner in facts.outside_hosts:
         return ""
     if (owner := ha.owner(start.vmid)) is None:
         return f"guest {start.vmid} no longer exists in the cluster"

@@ -8,13 +8,11 @@ from datetime import UTC, datetime
 from enum import IntEnum
 
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.ha.state import build_ha_model
 
 _HA_TYPES = {"qemu": "vm", "lxc": "ct"}
 _HA_TRANSITIONS = frozenset({"migrate", "relocate", "request_start", "request_start_balance", "request_stop"})
@@ -92,9 +90,7 @@ class _FinishedTask:
     task: GuestTask
 
 
-def deviations(
-    facts: ClusterFacts, promises: Iterable[GuestPromise], *, open_run: bool = False
-) -> tuple[Deviation, ...]:
+def deviations(facts: Cluster, promises: Iterable[GuestPromise], *, open_run: bool = False) -> tuple[Deviation, ...]:
     """Return a deviation for each promise that does not hold or cannot be verified.
 
     *open_run* means that a deviation leaves the run open, so that its lease blocks the commands that repair a guest.
@@ -104,20 +100,20 @@ def deviations(
 
 
 @cached_per_facts
-def _observer(facts: ClusterFacts, *, open_run: bool) -> _Observer:
+def _observer(facts: Cluster, *, open_run: bool) -> _Observer:
     return _Observer(facts, open_run=open_run)
 
 
 class _Observer:
     """Indexes the facts once, so that the cost is linear in the number of guests."""
 
-    def __init__(self, facts: ClusterFacts, *, open_run: bool) -> None:
+    def __init__(self, facts: Cluster, *, open_run: bool) -> None:
         self._open_run = open_run
-        inventory = guest_inventory(facts)
+        inventory = facts.guest_inventory
         self._guest_list_read = inventory.known
-        self._guests = guests_by_vmid(facts)
+        self._guests = facts.guests_by_vmid
         self._running_on = {vmid: (node,) for vmid, node in inventory.running_unowned} | dict(inventory.running_twice)
-        self._ha = build_ha_model(facts)
+        self._ha = facts.ha
         self._nodes = {node.name: node for node in facts.nodes}
         self._tasks_read: set[str] = set()
         self._active_tasks: dict[int | str, str] = {}

@@ -11,14 +11,12 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings import database as kinds
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.tree_program import guest_owners
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.recovery.database import sources
 from pvefleet.features.recovery.database.sources import BackupFit, RatedBackup
 from pvefleet.features.recovery.sources.database_check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.unread_sources import fix_for_timeout
 
 NEWEST = "newest"
@@ -67,7 +65,7 @@ class Decision:
     needs_memory: bool = False
 
 
-def decide(facts: ClusterFacts, node: NodeFacts, request: SourceRequest) -> Decision:
+def decide(facts: Cluster, node: ClusterNode, request: SourceRequest) -> Decision:
     """Return the source for *node*. *facts* must include DATABASE_CHECK, EVIDENCE, GUESTS and HA."""
     seen = node[DATABASE_CHECK]
     if not seen.is_read:
@@ -103,10 +101,10 @@ def _with_effect_on_peers(finding: Finding) -> Finding:
     return replace(finding, evidence=(*finding.evidence, effect))
 
 
-def node_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+def node_blockers(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield what keeps pmxcfs on *node* from being stopped safely, or from reaching the other nodes."""
     name, pmxcfs = node.name, node.pmxcfs.or_none
-    watchdog = node[HA].watchdog.or_none
+    watchdog = node.watchdog.or_none
     if pmxcfs is None or watchdog is None:
         unknown = "pmxcfs is running" if pmxcfs is None else "the HA watchdog is armed"
         yield kinds.REPAIR_STATE_UNKNOWN.finding(name, f"could not determine whether {unknown} on {name}")
@@ -125,14 +123,14 @@ def node_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
         yield kinds.REPAIR_NEEDS_COROSYNC.finding(name, f"corosync is not responding on {name}", fix=fix)
 
 
-def peer_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+def peer_blockers(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding for each other member that is neither confirmed down nor unable to load its own database."""
     if not sources.is_clustered(facts, node):
         return
     proofs, damaged = {proof.node: proof for proof in facts.proofs}, _damaged_peers(facts, node)
     responding = {peer.name for peer in facts.responding_nodes}
     retry = fix_for_timeout(facts.responding_nodes, "quorum", "members", "folders")
-    for peer in membership(facts).peers:
+    for peer in facts.membership.peers:
         name, proof = peer.name, proofs.get(peer.name)
         if name == node.name or name in damaged:
             continue
@@ -146,9 +144,9 @@ def peer_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
             yield from proof.findings
 
 
-def _damaged_peers(facts: ClusterFacts, node: NodeFacts) -> dict[str, DatabaseCopy]:
+def _damaged_peers(facts: Cluster, node: ClusterNode) -> dict[str, DatabaseCopy]:
     """Return the databases of the other members on which pmxcfs is stopped and cannot start."""
-    members = {peer.name for peer in membership(facts).peers} - {node.name}
+    members = {peer.name for peer in facts.membership.peers} - {node.name}
     return {
         peer.name: check.copy
         for peer in facts.responding_nodes
@@ -157,7 +155,7 @@ def _damaged_peers(facts: ClusterFacts, node: NodeFacts) -> dict[str, DatabaseCo
     }
 
 
-def _damaged_peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy) -> Iterator[Finding]:
+def _damaged_peer_risks(facts: Cluster, node: ClusterNode, damaged: DatabaseCopy) -> Iterator[Finding]:
     if sources.is_clustered(facts, node) and (peers := _damaged_peers(facts, node)):
         evidence = [
             f"{name}: version {copy.version}, {'all rows are readable' if copy.is_complete else 'rows are lost'}"
@@ -167,16 +165,16 @@ def _damaged_peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseC
         yield kinds.ALL_DATABASES_DAMAGED.finding(node.name, message, evidence)
 
 
-def _peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy, peers: tuple[str, ...]) -> list[Finding]:
+def _peer_risks(facts: Cluster, node: ClusterNode, damaged: DatabaseCopy, peers: tuple[str, ...]) -> list[Finding]:
     """Return the risks of replacing *damaged* with the database of the *peers*."""
     peer = facts.responding_node(peers[0])
     if peer is None:
         message = f"could not determine whether {node.name} has changes that the other nodes lack"
         return [kinds.REPAIR_LOSES_DATA.finding(node.name, message, [f"online, but not readable: {listed(peers)}"])]
-    check, vmlist = peer[DATABASE_CHECK].or_none, peer.guests_owned.or_none
+    check, vmlist = peer[DATABASE_CHECK].or_none, peer.known_guests.or_none
     if check is None or vmlist is None:
         return [kinds.REPAIR_STATE_UNKNOWN.finding(peer.name, f"the database of {peer.name} could not be checked")]
-    owners, evidence = {guest.vmid: guest.node for guest in vmlist.guests}, []
+    owners, evidence = {guest.vmid: guest.node for guest in vmlist}, []
     # A running pmxcfs is synchronized, but may have been read a moment later than its peer.
     is_synchronized = bool(node.members.or_none and node.members.value.cluster)
     if not is_synchronized and not check.copy.defects and damaged.version > check.copy.version:
@@ -188,7 +186,7 @@ def _peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy, pee
     return [*losses, *_owner_risks(node, owners)]
 
 
-def _own_source(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy, request: SourceRequest) -> Decision:
+def _own_source(facts: Cluster, node: ClusterNode, damaged: DatabaseCopy, request: SourceRequest) -> Decision:
     """Choose between a repaired copy and a backup. The copy is newer, and is preferred unless rows are lost."""
     rated = sources.rated_backups(facts, node)
     is_blank = sources.has_defect(damaged, "local-mode", "recreated") and damaged.is_complete
@@ -220,17 +218,17 @@ def _has_guests(rated: RatedBackup) -> bool:
     return bool(rated.backup.copy and guest_owners(rated.backup.copy.files))
 
 
-def _has_copy_in_memory(node: NodeFacts, damaged: DatabaseCopy) -> bool:
+def _has_copy_in_memory(node: ClusterNode, damaged: DatabaseCopy) -> bool:
     """Return whether a running pmxcfs still has the files that are lost on the disk."""
     return not damaged.is_complete and bool(node.folders and node.pve_name in node.folders.or_else(()))
 
 
-def _no_source(node: NodeFacts, message: str, rated: tuple[RatedBackup, ...]) -> Decision:
+def _no_source(node: ClusterNode, message: str, rated: tuple[RatedBackup, ...]) -> Decision:
     evidence = [f"{backup.backup.path}: {backup.reason or 'usable'}" for backup in rated]
     return Decision(findings=(kinds.NO_DATABASE_SOURCE.finding(node.name, message, evidence),))
 
 
-def _copy_risks(node: NodeFacts, damaged: DatabaseCopy) -> Iterator[Finding]:
+def _copy_risks(node: ClusterNode, damaged: DatabaseCopy) -> Iterator[Finding]:
     # pmxcfs starts on a damaged WAL, so its memory may lack the same writes.
     if _has_copy_in_memory(node, damaged) and not sources.has_defect(damaged, "damaged-wal"):
         return
@@ -244,7 +242,7 @@ def _copy_risks(node: NodeFacts, damaged: DatabaseCopy) -> Iterator[Finding]:
     yield from _owner_risks(node, guest_owners(damaged.files))
 
 
-def _from_backup(node: NodeFacts, damaged: DatabaseCopy, rated: RatedBackup) -> Decision:
+def _from_backup(node: ClusterNode, damaged: DatabaseCopy, rated: RatedBackup) -> Decision:
     backup, name = rated.backup, node.name
     if not rated.is_usable or backup.copy is None:
         kind = kinds.BACKUP_OF_ANOTHER_CLUSTER if rated.fit is BackupFit.ANOTHER_CLUSTER else kinds.NO_DATABASE_SOURCE
@@ -266,9 +264,9 @@ def _from_backup(node: NodeFacts, damaged: DatabaseCopy, rated: RatedBackup) -> 
     return Decision(Method.BACKUP, (*findings, *_owner_risks(node, owners, evidence)), backup=backup)
 
 
-def _owner_risks(node: NodeFacts, owners: Mapping[int, str], known: list[str] | None = None) -> Iterator[Finding]:
+def _owner_risks(node: ClusterNode, owners: Mapping[int, str], known: list[str] | None = None) -> Iterator[Finding]:
     """Yield the finding about the *known* outdated owners, and about guests that run on *node* but lose it as owner."""
-    running, evidence = node[GUESTS].processes.or_none, list(known or ())
+    running, evidence = node.guest_processes.or_none, list(known or ())
     if running is None:
         yield kinds.REPAIR_STATE_UNKNOWN.finding(node.name, f"could not determine which guests run on {node.name}")
     for vmid in sorted(running.with_process) if running else ():

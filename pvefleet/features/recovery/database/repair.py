@@ -23,7 +23,6 @@ from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Secr
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.database.tree_program import guest_owners, replacement_version
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -46,7 +45,7 @@ from pvefleet.features.recovery.database.outdated_program import ADDED_ENTRIES
 from pvefleet.features.recovery.database.swap_program import DONE, EXIT_UNCHANGED, ROLLED_BACK, SwapOrder
 from pvefleet.features.recovery.sources.database_check import DATABASE_CHECK, DatabaseCopy
 from pvefleet.features.recovery.sources.database_check_program import REPAIRS
-from pvefleet.model.names import node_names
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.unreplicated import rejoin_refusals
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
@@ -138,16 +137,16 @@ class RepairDatabase(Procedure[RepairPremise]):
             return Confirmation()
         return Confirmation(self.special_hosts.off_confirmation or f"repair {self.node}")
 
-    def _decide(self, facts: ClusterFacts) -> Decision:
+    def _decide(self, facts: Cluster) -> Decision:
         return decide(facts, facts.node(self.node), self.source)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         decision = self._decide(facts)
         yield from decision.findings
         if decision.method is not None:
             yield from rejoin_refusals(facts, self.node)
 
-    def premise(self, facts: ClusterFacts) -> RepairPremise:
+    def premise(self, facts: Cluster) -> RepairPremise:
         node, decision = facts.node(self.node), self._decide(facts)
         check, backup = node[DATABASE_CHECK].or_none, decision.backup
         if decision == Decision():
@@ -159,7 +158,7 @@ class RepairDatabase(Procedure[RepairPremise]):
             changes += ("+ the files that are lost on the disk are taken from the running pmxcfs",)
         if backup and backup.copy:
             changes += backup_lines(check.copy, backup.copy)
-        names = node_names(facts)
+        names = facts.names
         owners = _new_owners(facts, decision, check.copy)
         return RepairPremise(
             decision.method,
@@ -176,10 +175,10 @@ class RepairDatabase(Procedure[RepairPremise]):
             holds_guests=decision.method is Method.BACKUP,
         )
 
-    def plan_details(self, premise: RepairPremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: RepairPremise | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(diff=premise.changes if premise else ())
 
-    def impact(self, premise: RepairPremise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: RepairPremise, facts: Cluster) -> tuple[str, ...]:
         lines = [f"guests keep running; new SSH logins to {self.node} may fail until pmxcfs has started"]
         node = facts.node(self.node)
         check, backup, quorum = node[DATABASE_CHECK].or_none, self._decide(facts).backup, node.quorum.or_none
@@ -306,11 +305,12 @@ class RepairDatabase(Procedure[RepairPremise]):
         )
 
 
-def _new_owners(facts: ClusterFacts, decision: Decision, damaged: DatabaseCopy) -> dict[int, str]:
+def _new_owners(facts: Cluster, decision: Decision, damaged: DatabaseCopy) -> dict[int, str]:
     """Return the owner of each guest in the new database."""
     peers = (facts.responding_node(name) for name in decision.peers)
-    if owned := next((peer.guests_owned.value for peer in peers if peer and peer.guests_owned.or_none), None):
-        return {guest.vmid: guest.node for guest in owned.guests}
+    for peer in peers:
+        if peer and peer.known_guests.is_read:
+            return {guest.vmid: guest.node for guest in peer.known_guests.value}
     return guest_owners((decision.backup.copy if decision.backup and decision.backup.copy else damaged).files)
 
 
@@ -343,35 +343,35 @@ def _limited(lines: list[str]) -> tuple[str, ...]:
     return (*lines[:_MAX_LINES], *rest)
 
 
-def can_stop_pmxcfs(facts: ClusterFacts, *, node: str) -> Verdict:
+def can_stop_pmxcfs(facts: Cluster, *, node: str) -> Verdict:
     """Check that the HA watchdog of *node* can be released, and that corosync is running if it is a cluster member."""
     blocker = next(node_blockers(facts, facts.node(node)), None)
     return unmet(blocker.message) if blocker else MET
 
 
-def has_supplying_peer(facts: ClusterFacts, *, node: str) -> Verdict:
+def has_supplying_peer(facts: Cluster, *, node: str) -> Verdict:
     """Check that another node would fill an empty database on *node*."""
     peers = sources.supplying_peers(facts, facts.node(node))
     return MET if peers else unmet(f"no other node can supply a database to {node}")
 
 
-def has_no_other_source(facts: ClusterFacts, *, node: str) -> Verdict:
+def has_no_other_source(facts: Cluster, *, node: str) -> Verdict:
     """Check that every other member is still confirmed down, or still unable to load its own database."""
     blocker = next(peer_blockers(facts, facts.node(node)), None)
     return unmet(blocker.message) if blocker else MET
 
 
-def is_repaired(facts: ClusterFacts, *, node: str, repair: str) -> Verdict:
+def is_repaired(facts: Cluster, *, node: str, repair: str) -> Verdict:
     """Check that pmxcfs has started on the new database, and that the repair has nothing left to do."""
     return _has_ended_in(facts, node, repair, (DONE,), f"the database of {node} has not been replaced")
 
 
-def has_old_database(facts: ClusterFacts, *, node: str, repair: str) -> Verdict:
+def has_old_database(facts: Cluster, *, node: str, repair: str) -> Verdict:
     """Check that the repair has not replaced the database, or has put the old one back, and is no longer running."""
     return _has_ended_in(facts, node, repair, ("", ROLLED_BACK), f"{node} still has the new database")
 
 
-def _has_ended_in(facts: ClusterFacts, node: str, repair: str, states: tuple[str, ...], otherwise: str) -> Verdict:
+def _has_ended_in(facts: Cluster, node: str, repair: str, states: tuple[str, ...], otherwise: str) -> Verdict:
     """Check the state that the task has left. A failure after which the node is unchanged counts as a refusal."""
     node_facts, task = facts.node(node), detached_tasks.task_on(facts, node=node, task=TASK)
     check = node_facts[DATABASE_CHECK].or_none
@@ -387,7 +387,7 @@ def _has_ended_in(facts: ClusterFacts, node: str, repair: str, states: tuple[str
     return Verdict(False, otherwise, final=True, needs_second_poll=True)
 
 
-def is_intact(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_intact(facts: Cluster, *, node: str) -> Verdict:
     """Check that pmxcfs is running on *node*, and that its database has no defects."""
     node_facts = facts.node(node)
     check = node_facts[DATABASE_CHECK].or_none

@@ -9,12 +9,12 @@ from enum import StrEnum
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.database import DATABASE_DAMAGED, DATABASE_STOPS_PMXCFS
 from pvefleet.core.report import ClusterReport
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.recovery.database import sources
 from pvefleet.features.recovery.database.sources import BackupFit, RatedBackup
 from pvefleet.features.recovery.sources.database_check import DATABASE_CHECK, DatabaseDefect
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.unread_sources import timeout_findings
@@ -74,21 +74,21 @@ class DatabaseReport(ClusterReport):
         return "the pmxcfs database"
 
 
-def database_report(facts: ClusterFacts, names: Sequence[str]) -> DatabaseReport:
+def database_report(facts: Cluster, names: Sequence[str]) -> DatabaseReport:
     """Return the report for the nodes *names*, or for all nodes if none is named."""
     nodes = [node for node in facts.nodes if node.name in names] or list(facts.nodes)
     rows, selected = tuple(_row(facts, node) for node in nodes), {node.name for node in nodes}
     findings = [finding for row in rows for finding in _defect_findings(row)]
     for node in nodes:
         findings += unread_source_findings(node, (node[DATABASE_CHECK],)) if node.responded else ()
-    others = (*unreachable_node_findings(facts, membership(facts)), *timeout_findings(facts, findings))
+    others = (*unreachable_node_findings(facts, facts.membership), *timeout_findings(facts, findings))
     findings += [finding for finding in others if finding.subject in selected]
     fields = common_fields(facts, findings, nodes_read=sum(node.responded for node in nodes), timeouts_reported=True)
     fields["nodes_total"] = len(nodes)
     return DatabaseReport(**fields, nodes=rows)
 
 
-def _row(facts: ClusterFacts, node: NodeFacts) -> DatabaseRow:
+def _row(facts: Cluster, node: ClusterNode) -> DatabaseRow:
     check, running = node[DATABASE_CHECK].or_none, node.pmxcfs.value.mounted if node.pmxcfs.or_none else None
     if check is None:
         return DatabaseRow(node.name, DatabaseResult.UNKNOWN, running)

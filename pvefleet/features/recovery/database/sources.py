@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database.tree_program import guest_owners
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.recovery.sources.database_check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.node import ClusterNode
 
 
 class BackupFit(StrEnum):
@@ -43,24 +43,24 @@ def has_defect(copy: DatabaseCopy, *kinds: str) -> bool:
     return any(defect.kind in kinds for defect in copy.defects)
 
 
-def is_mounted(node: NodeFacts) -> bool:
+def is_mounted(node: ClusterNode) -> bool:
     """Return whether pmxcfs is known to be running on *node*."""
     return bool(node.pmxcfs.or_none and node.pmxcfs.value.mounted)
 
 
-def is_clustered(facts: ClusterFacts, node: NodeFacts) -> bool:
+def is_clustered(facts: Cluster, node: ClusterNode) -> bool:
     """Return whether anything says that *node* is a cluster member. A damaged database alone cannot rule that out."""
     check = node[DATABASE_CHECK].or_none
     return (
         node.conf_running_file.kind is not ProblemKind.ABSENT
         or bool(check and check.copy.cluster)
-        or membership(facts).by_name(node.name) is not None
+        or facts.membership.by_name(node.name) is not None
     )
 
 
-def healthy_peers(facts: ClusterFacts, node: NodeFacts) -> tuple[str, ...]:
+def healthy_peers(facts: Cluster, node: ClusterNode) -> tuple[str, ...]:
     """Return the nodes that would fill an empty database on *node*: their pmxcfs is connected to the same corosync."""
-    connected = membership(facts).seen_by(node.name)
+    connected = facts.membership.seen_by(node.name)
     return tuple(
         peer.name
         for peer in facts.responding_nodes
@@ -72,17 +72,17 @@ def healthy_peers(facts: ClusterFacts, node: NodeFacts) -> tuple[str, ...]:
     )
 
 
-def supplying_peers(facts: ClusterFacts, node: NodeFacts) -> tuple[str, ...]:
+def supplying_peers(facts: Cluster, node: ClusterNode) -> tuple[str, ...]:
     """Return the healthy peers or, if there is none, the unreadable nodes that are in the membership of *node*.
 
     Without /etc/pve, a node lacks the other nodes' host keys, so pvefleet on its console may not be able to read them.
     """
     status, responding = node.quorum.or_none, {peer.name for peer in facts.responding_nodes}
-    members = (membership(facts).by_id(member.nodeid) for member in (status.members if status else ()))
+    members = (facts.membership.by_id(member.nodeid) for member in (status.members if status else ()))
     return healthy_peers(facts, node) or tuple(peer.name for peer in members if peer and peer.name not in responding)
 
 
-def rated_backups(facts: ClusterFacts, node: NodeFacts) -> tuple[RatedBackup, ...]:
+def rated_backups(facts: Cluster, node: ClusterNode) -> tuple[RatedBackup, ...]:
     """Return the backups on *node*, the one with the latest write first."""
     check = node[DATABASE_CHECK].or_none
     newest_first = sorted(
@@ -93,7 +93,7 @@ def rated_backups(facts: ClusterFacts, node: NodeFacts) -> tuple[RatedBackup, ..
     return tuple(rate_backup(facts, node, backup) for backup in newest_first)
 
 
-def rate_backup(facts: ClusterFacts, node: NodeFacts, backup: DatabaseBackup) -> RatedBackup:
+def rate_backup(facts: Cluster, node: ClusterNode, backup: DatabaseBackup) -> RatedBackup:
     """Decide whether *backup* can replace the database of *node*."""
     copy, clustered = backup.copy, is_clustered(facts, node)
     if copy is None or copy.defects:
@@ -113,7 +113,7 @@ def rate_backup(facts: ClusterFacts, node: NodeFacts, backup: DatabaseBackup) ->
     return RatedBackup(backup, BackupFit.USABLE)
 
 
-def _identities(node: NodeFacts, backup: DatabaseBackup, copy: DatabaseCopy) -> Iterator[tuple[str, bool]]:
+def _identities(node: ClusterNode, backup: DatabaseBackup, copy: DatabaseCopy) -> Iterator[tuple[str, bool]]:
     """Yield what can be compared, the most conclusive first, and whether it matches. A name can only disprove."""
     check, conf = node[DATABASE_CHECK].or_none, node.conf_running_file.or_none
     authorities = (*node.fingerprint.authorities, check.copy.authority if check else "")

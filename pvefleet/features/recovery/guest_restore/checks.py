@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from pvefleet.core.copy_progress import describe_progress
 from pvefleet.core.failure_reason import is_archive_damage
 from pvefleet.engine.commands import REFUSED
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.guest_power.checks import can_start_guests
@@ -19,37 +18,34 @@ from pvefleet.features.guests.steps import gates
 from pvefleet.features.recovery.guest_restore.archive_check import DAMAGED
 from pvefleet.features.recovery.guest_restore.premise import OldVolume, RestoredGuest
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import (
-    confirmed_owner,
     confirmed_owners,
-    confirming_nodes,
     why_owners_are_unconfirmed,
 )
-from pvefleet.model.membership import cluster_nodes, lacks_pmxcfs
-from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
+from pvefleet.model.membership import lacks_pmxcfs
 from pvefleet.model.quorum.expected_votes import offline_nodes
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.target_only import pool_of
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 
 @cached_per_facts
-def nodes_without_pmxcfs(facts: ClusterFacts) -> frozenset[str]:
+def nodes_without_pmxcfs(facts: Cluster) -> frozenset[str]:
     """Return the quorate nodes whose pmxcfs is stopped or hung. A restore changes nothing on them."""
-    return frozenset(node.name for node in cluster_nodes(facts) if lacks_pmxcfs(node))
+    return frozenset(node.name for node in facts.deciding_nodes if lacks_pmxcfs(node))
 
 
-def writable_nodes(facts: ClusterFacts) -> tuple[str, ...]:
+def writable_nodes(facts: Cluster) -> tuple[str, ...]:
     """Return the nodes that can create a guest."""
-    return tuple(node.name for node in cluster_nodes(facts) if can_start_guests(facts, node=node.name).met)
+    return tuple(node.name for node in facts.deciding_nodes if can_start_guests(facts, node=node.name).met)
 
 
-def why_cluster_is_not_ready(facts: ClusterFacts) -> str:
+def why_cluster_is_not_ready(facts: Cluster) -> str:
     """Return why the state of quorum and /etc/pve allows no restore, or an empty string."""
     if unconfirmed := why_owners_are_unconfirmed(facts):
         return unconfirmed
-    if unlisted := ", ".join(node.name for node in confirming_nodes(facts) if not node.guests_owned.is_read):
+    if unlisted := ", ".join(node.name for node in facts.confirming_nodes if not node.known_guests.is_read):
         return f"the guest list of {unlisted} could not be read"
     if not writable_nodes(facts):
         if late := ", ".join(node.name for node in facts.responding_nodes if node.quorum.kind is ProblemKind.TIMED_OUT):
@@ -58,10 +54,10 @@ def why_cluster_is_not_ready(facts: ClusterFacts) -> str:
     return "" if confirmed_owners(facts).is_read else "the nodes do not agree on which node owns each guest"
 
 
-def is_owned_by(facts: ClusterFacts, *, vmid: int, nodes: Sequence[str]) -> Verdict:
+def is_owned_by(facts: Cluster, *, vmid: int, nodes: Sequence[str]) -> Verdict:
     """Check that one of *nodes* has the guest's configuration. An empty name stands for no configuration."""
     # Other guests are being created meanwhile, so the nodes need to agree only about this one.
-    owner = confirmed_owner(facts, vmid).or_none
+    owner = facts.confirmed_owner(vmid).or_none
     if owner is None or owner in nodes_without_pmxcfs(facts):
         return gates.OWNERS_DISAGREE
     if owner in nodes:
@@ -69,25 +65,25 @@ def is_owned_by(facts: ClusterFacts, *, vmid: int, nodes: Sequence[str]) -> Verd
     return unmet(f"guest {vmid} has a configuration on {owner}" if owner else f"guest {vmid} has no configuration")
 
 
-def runs_nowhere(facts: ClusterFacts, *, vmid: int) -> Verdict:
+def runs_nowhere(facts: Cluster, *, vmid: int) -> Verdict:
     """Check that no member runs a VM or container with this VMID. A member without quorum may be unread."""
-    outside = hosts_outside_cluster(facts)
+    outside = facts.outside_hosts
     running = (
         node for node in facts.responding_nodes if node.name not in outside and gates.nodes_running([node], vmid)
     )
-    return gates.runs_on_none_of((*running, *cluster_nodes(facts)), vmid)
+    return gates.runs_on_none_of((*running, *facts.deciding_nodes), vmid)
 
 
-def is_not_replicating(facts: ClusterFacts, *, vmid: int, node: str) -> Verdict:
+def is_not_replicating(facts: Cluster, *, vmid: int, node: str) -> Verdict:
     """Check that no replication run of the guest is in progress on its *node*. Disabling a job does not stop one."""
-    owner = replication_view(facts).owners.get(node)
+    owner = facts.replication.owners.get(node)
     if owner is None or owner.running is None:
         return unmet(f"the replication state on {node} could not be read")
     busy = any(guest == vmid for guest, _ in owner.running)
     return unmet(f"a replication run of guest {vmid} is still in progress") if busy else MET
 
 
-def has_receipt(facts: ClusterFacts, *, node: str, receipts: Sequence[str]) -> Verdict:
+def has_receipt(facts: Cluster, *, node: str, receipts: Sequence[str]) -> Verdict:
     """Check that *node* has one of these receipts."""
     found = (detached_tasks.task_on(facts, node=node, task=receipt) for receipt in receipts)
     if any(task is not None and task.exit == 0 for task in found):
@@ -95,14 +91,14 @@ def has_receipt(facts: ClusterFacts, *, node: str, receipts: Sequence[str]) -> V
     return unmet(f"{node} has no record that the command succeeded")
 
 
-def is_online(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_online(facts: Cluster, *, node: str) -> Verdict:
     """Check that *node* is not known to be down, so that its tasks are worth waiting for."""
     if node in offline_nodes(facts) and all(member.name != node for member in facts.responding_nodes):
         return Verdict(False, f"{node} has left the cluster", final=True, needs_second_poll=True)
     return MET
 
 
-def task_succeeded(facts: ClusterFacts, *, node: str, task: str, receipts: Sequence[str], advice: str) -> Verdict:
+def task_succeeded(facts: Cluster, *, node: str, task: str, receipts: Sequence[str], advice: str) -> Verdict:
     """Check that a queued *task* has left one of its *receipts*. *advice* is added to the reason of a failure."""
     if has_receipt(facts, node=node, receipts=receipts).met:
         return MET
@@ -121,13 +117,13 @@ def task_succeeded(facts: ClusterFacts, *, node: str, task: str, receipts: Seque
     return failed_permanently(f"{reason}{advice}", undone=record.exit == REFUSED)
 
 
-def has_damaged_archive(facts: ClusterFacts, guest: RestoredGuest) -> bool:
+def has_damaged_archive(facts: Cluster, guest: RestoredGuest) -> bool:
     """Return whether the guest's last task has found its archive damaged. *facts* must hold TASKS."""
     record = detached_tasks.task_on(facts, node=guest.node, task=f"restore-{guest.vmid}")
     return record is not None and (record.last_line.startswith(DAMAGED) or is_archive_damage(record.failure_line))
 
 
-def volumes_are_renamed(facts: ClusterFacts, *, volumes: Sequence[OldVolume], back: bool = False) -> Verdict:
+def volumes_are_renamed(facts: Cluster, *, volumes: Sequence[OldVolume], back: bool = False) -> Verdict:
     """Check that all *volumes* exist under their new names or, with *back*, under their original names only."""
     for volume in volumes:
         pool = pool_of(facts, volume.node)
@@ -141,7 +137,7 @@ def volumes_are_renamed(facts: ClusterFacts, *, volumes: Sequence[OldVolume], ba
     return MET
 
 
-def no_native_restore_runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+def no_native_restore_runs(facts: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that no Proxmox VE task is restoring *vmid* on *node*. *facts* must hold GUEST_MARKS.
 
     Such a task can outlive the script that started it. When it fails, it deletes the configuration and the volumes of

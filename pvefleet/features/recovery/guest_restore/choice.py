@@ -23,7 +23,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.archive_configs import ArchiveConfig, ArchiveDisk
 from pvefleet.facts.backup.backups import RESTORE_POINTS, KeyState, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import ProblemKind, Seen
@@ -31,7 +30,7 @@ from pvefleet.features.guests.backup import hold
 from pvefleet.features.guests.backup.backups import job_coverage
 from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions, format_time
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 
 READS = frozenset({GUESTS, GUEST_CONFIGS, BACKUP_JOBS, RESTORE_POINTS}) | hold.READS
 _RETRY_FIX = (
@@ -116,7 +115,7 @@ class Choice:
     kept: tuple[int, ...] = ()
 
 
-def points_of(facts: ClusterFacts, options: RestoreOptions, vmid: int) -> list[RestorePoint]:
+def points_of(facts: Cluster, options: RestoreOptions, vmid: int) -> list[RestorePoint]:
     """Return the restore points of one guest, newest first. Another cluster's guest with this VMID is a different one.
 
     Without ``--from``, its backups count only if this cluster has none, or ``--archive`` names one of them.
@@ -132,7 +131,7 @@ def points_of(facts: ClusterFacts, options: RestoreOptions, vmid: int) -> list[R
 
 
 def newest_points(
-    facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
+    facts: Cluster, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
 ) -> dict[int, RestorePoint]:
     """Return each guest's newest restore point that the options allow. A guest without one is omitted.
 
@@ -151,34 +150,34 @@ def newest_points(
     return found
 
 
-def _rank(facts: ClusterFacts, target: str, point: RestorePoint) -> tuple[int, bool, bool, bool]:
+def _rank(facts: Cluster, target: str, point: RestorePoint) -> tuple[int, bool, bool, bool]:
     """Rank the newest backup first. A sync job copies backups to a second server, which is usually the slower one."""
     coverage = job_coverage(facts).get(point.vmid)
     is_original = coverage is not None and any(job.storage == point.storage for job in coverage.active)
     return -point.taken, not point.is_usable, target not in point.nodes, not is_original
 
 
-def _other_copies(facts: ClusterFacts, options: RestoreOptions, point: RestorePoint) -> list[RestorePoint]:
+def _other_copies(facts: Cluster, options: RestoreOptions, point: RestorePoint) -> list[RestorePoint]:
     points = points_of(facts, options, point.vmid)
     return [other for other in points if other.taken == point.taken and other.volid != point.volid and other.is_usable]
 
 
 def points_to_read(
-    facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
+    facts: Cluster, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
 ) -> Iterator[RestorePoint]:
     """Yield the restore points whose configuration :func:`choose_backups` needs."""
-    existing = {guest.vmid for guest in guest_inventory(facts).guests}
+    existing = {guest.vmid for guest in facts.guests}
     for vmid, point in newest_points(facts, vmids, options, kept).items():
         older = None if vmid in existing and not options.source else _previous_point(facts, options, point)
         yield from (wanted for wanted in (point, older) if wanted and not wanted.lacks_key)
 
 
-def _previous_point(facts: ClusterFacts, options: RestoreOptions, point: RestorePoint) -> RestorePoint | None:
+def _previous_point(facts: Cluster, options: RestoreOptions, point: RestorePoint) -> RestorePoint | None:
     return next((older for older in points_of(facts, options, point.vmid) if older.taken < point.taken), None)
 
 
 def choose_backups(
-    facts: ClusterFacts,
+    facts: Cluster,
     options: RestoreOptions,
     vmids: Sequence[int],
     configs: Mapping[RestorePoint, Seen[ArchiveConfig]],
@@ -239,7 +238,7 @@ def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) ->
     )
 
 
-def _no_backup_finding(facts: ClusterFacts, vmid: int, options: RestoreOptions) -> Finding:
+def _no_backup_finding(facts: Cluster, vmid: int, options: RestoreOptions) -> Finding:
     points, of_guest = restore_points(facts), points_of(facts, options, vmid)
     cause = f"no backup was found{f' on storage {options.source.backups}' if options.source else ''}"
     if options.archive:
@@ -299,7 +298,7 @@ def _unreadable_finding(
     return BACKUP_UNREADABLE.finding(str(point.vmid), message, fix=fix, arguments=arguments)
 
 
-def _remarks(facts: ClusterFacts, options: RestoreOptions, vmids: Sequence[int]) -> Iterator[Finding]:
+def _remarks(facts: Cluster, options: RestoreOptions, vmids: Sequence[int]) -> Iterator[Finding]:
     points = restore_points(facts)
     # A node without /etc/pve cannot list its storages, just like a node that is down.
     able = {node.name for node in facts.responding_nodes if not node.pmxcfs.is_read or node.pmxcfs.value.mounted}

@@ -10,7 +10,6 @@ from functools import partial
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.formatting import count
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup.other_site import unknown_site_finding
 from pvefleet.features.guests.selector import named_vmids, parse
 from pvefleet.features.recovery.guest_restore import earlier_takeovers
@@ -21,6 +20,7 @@ from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.selection import selected_vmids, source_findings, source_storage_finding
 from pvefleet.features.recovery.guest_restore.takeover import mapped_backup
 from pvefleet.features.recovery.guest_restore.takeover_command import read_source_guests, with_sites
+from pvefleet.model.cluster import Cluster
 from pvefleet.transport.fanout import start_in_background
 
 _SNAPSHOT_OWNER = re.compile(r":backup/(?:vm|ct)/([0-9]{3,9})/")
@@ -31,8 +31,8 @@ def find_backups(
     options: RestoreOptions,
     *,
     for_test: bool = False,
-    reading: Callable[[], ClusterFacts | None] | None = None,
-) -> tuple[ClusterFacts, Choice]:
+    reading: Callable[[], Cluster | None] | None = None,
+) -> tuple[Cluster, Choice]:
     """List the backups, choose one for each selected guest, and read its configuration. Also return the poll.
 
     With *for_test*, the poll is certain to include the backups of the other guests. *reading* returns the result of

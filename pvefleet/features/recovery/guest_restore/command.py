@@ -17,7 +17,6 @@ from pvefleet.features.guests.selector import parse
 from pvefleet.features.recovery.guest_restore.choice_command import find_backups
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions, Start
 from pvefleet.features.recovery.guest_restore.procedure import RestoreGuests
-from pvefleet.model.guests.inventory import guest_inventory
 
 _VMID = re.compile(r"[1-9][0-9]{2,8}")
 _MAX_PARALLEL = 64
@@ -89,7 +88,7 @@ def restore(fleet: Fleet, options: RestoreOptions) -> RestoreGuests:
     if options.as_id in {backup.listed_vmid for backup in choice.backups}:
         raise UsageError(f"--as {options.as_id} is the guest's own VMID", hint="to replace the guest, omit --as")
     listed = {entry.name for entry in fleet.entries}
-    selected = (guest for guest in guest_inventory(facts).guests if guest.vmid in vmids)
+    selected = (guest for guest in facts.guests if guest.vmid in vmids)
     stranded = {guest.vmid: guest.node for guest in selected if guest.owner_down and guest.node in listed}
     key = "".join(filter(str.isdigit, fleet.environment.timestamp()))
     return RestoreGuests(options, choice, key, tuple(sorted(set(stranded.values()))), stranded=tuple(stranded.items()))

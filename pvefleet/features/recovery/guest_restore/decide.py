@@ -16,8 +16,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.facts.backup import takeovers
 from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.features.failover.starts import DEFAULT_START, forecast_states, is_wanted_running, known_states
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup import hold, other_site, standby
@@ -34,11 +32,8 @@ from pvefleet.features.recovery.guest_restore.options import NAME, RestoreOption
 from pvefleet.features.recovery.guest_restore.placement import Placement, Placer, needs_after_restore, target_storage
 from pvefleet.features.recovery.guest_restore.premise import OldConfig, RestoredGuest, WayBack
 from pvefleet.features.recovery.guest_restore.vmid_rules import refused_vmid_finding
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
-from pvefleet.model.membership import cluster_nodes
-from pvefleet.model.names import node_names
-from pvefleet.model.replicas.jobs import replication_view
 
 _RUNNING_STATES = ("started", "enabled")
 _LACKING = {
@@ -68,7 +63,7 @@ class Decision:
 
 
 def decide_restore(
-    facts: ClusterFacts,
+    facts: Cluster,
     options: RestoreOptions,
     choice: Choice,
     *,
@@ -101,7 +96,7 @@ def decide_restore(
         facts, [guest.vmid for guest in replaced if guest.start and not guest.link]
     )
     decision.taken_over.sort()
-    existing = guest_inventory(facts).guests
+    existing = facts.guests
     to_hold = {guest.vmid for guest in decision.guests if guest.needs_hold}
     decision.findings += planner.placer.overcommit_findings(existing)
     decision.findings += originals.disabled_backup_jobs_findings(
@@ -110,9 +105,9 @@ def decide_restore(
     return decision
 
 
-def _is_superseded(facts: ClusterFacts, vmid: int, site: str) -> bool:
+def _is_superseded(facts: Cluster, vmid: int, site: str) -> bool:
     """Check whether the guest is held for *site* or was taken over from it. The checks of two sites judge its data."""
-    guest = guests_by_vmid(facts).get(vmid)
+    guest = facts.guests_by_vmid.get(vmid)
     record = other_site.takeover_of(facts, guest) if guest else None
     return bool(site) and site in (other_site.site_held_for(facts, vmid), record.source if record else "")
 
@@ -136,14 +131,13 @@ def lacking_disk_note(disk: ArchiveDisk) -> str:
 
 class _Planner:
     def __init__(
-        self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
+        self, facts: Cluster, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
     ) -> None:
-        view, held, nodes = replication_view(facts), held_guests(facts).or_none, cluster_nodes(facts)
+        view, held = facts.replication, held_guests(facts).or_none
         hint = suggest(TaskCall("cluster.status"))
         if why := checks.why_cluster_is_not_ready(facts):
             raise Refused(f"cannot restore guests: {why}", hint=hint)
-        has_ha = any(node[GUEST_CONFIGS].ha.is_read for node in nodes)
-        if not view.storages.is_read or view.file is None or held is None or not has_ha:
+        if not view.storages.is_read or view.file is None or held is None or not facts.ha_resources.is_read:
             unread = "the storages, replication jobs, HA resources or held guests"
             raise Refused(f"cannot restore guests: {unread} could not be read", hint=suggest(TaskCall("cluster.check")))
         if options.source and not other_site.takeover_records(facts).is_read:
@@ -151,7 +145,7 @@ class _Planner:
             raise Refused(f"cannot restore guests: {unread}", hint=suggest(TaskCall("cluster.check")))
         self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
         self._view, self._held, self.storages = view, held, view.storages.value
-        self._guests = guests_by_vmid(facts)
+        self._guests = facts.guests_by_vmid
         self.placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
         self._placer_of_all = Placer(facts, self.storages, to=options.to, storage=options.storage)
         self._kept, self._named = kept, named_vmids(parse(options.guests))
@@ -356,7 +350,7 @@ class _Planner:
         guest = replace(guest, volumes=volumes, unsaved=tuple(originals.unsaved_disks(backup, existing).items()))
         if existing is None:
             return guest
-        pve_name = node_names(self._facts).in_cluster(existing.node)
+        pve_name = self._facts.names.in_cluster(existing.node)
         old = OldConfig(existing.node, pve_name, existing.type, existing.owner_down)
         used = storages_of(existing.conf) if existing.conf else frozenset[str]()
         others = sorted(name for name in used if name in self.storages and not is_local_zfs(self.storages[name]))
@@ -437,7 +431,7 @@ class _Planner:
             yield "the HA state becomes started"
 
 
-def starts_after_node_failure(facts: ClusterFacts, guest: Guest, ha_state: str) -> bool:
+def starts_after_node_failure(facts: Cluster, guest: Guest, ha_state: str) -> bool:
     """Return whether a restore without ``--start`` would start the guest if its node failed now."""
     if ha_state not in ("", "ignored") or guest.conf is None:
         return _starts_at_boot(guest, ha_state, onboot=False)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pvefleet.core.inventory import Standby
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.backup import other_site
 from pvefleet.features.guests.owed import held_guests
@@ -13,13 +12,13 @@ from pvefleet.features.guests.selector import named_vmids, parse
 from pvefleet.features.recovery.guest_restore import checks
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup, points_of
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guest_inventory
 
 READS = frozenset({TAKEOVERS, TASKS, TASK_HISTORY})
 
 
-def _is_restored_and_held(facts: ClusterFacts, guest: Guest, record: Takeover) -> bool:
+def _is_restored_and_held(facts: Cluster, guest: Guest, record: Takeover) -> bool:
     """Check that the recorded restore has finished, and that pvefleet has not started the guest since."""
     held = held_guests(facts).value.get(guest.vmid)
     if not (held and held.complete and held.from_backup):
@@ -27,17 +26,17 @@ def _is_restored_and_held(facts: ClusterFacts, guest: Guest, record: Takeover) -
     return checks.has_receipt(facts, node=guest.node, receipts=(f"restored-{guest.vmid}-{record.key}",)).met
 
 
-def restore_key(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None) -> str:
+def restore_key(facts: Cluster, backup: ChosenBackup, existing: Guest | None) -> str:
     """Return the key of the restore that has created *existing* from this backup, if the guest is still held."""
     if existing is None or (record := other_site.takeover_of(facts, existing)) is None:
         return ""
     return record.key if record.backup == backup.volid and _is_restored_and_held(facts, existing, record) else ""
 
 
-def current_takeovers(facts: ClusterFacts, source: Standby | None) -> dict[int, Takeover]:
+def current_takeovers(facts: Cluster, source: Standby | None) -> dict[int, Takeover]:
     """Return the records of the guests that were restored from *source* and not handed back, by their VMIDs there."""
     held, found = held_guests(facts).or_none, {}
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         record = other_site.takeover_of(facts, guest)
         if held is None or record is None or source is None or record.source != source.source:
             continue
@@ -46,7 +45,7 @@ def current_takeovers(facts: ClusterFacts, source: Standby | None) -> dict[int, 
     return found
 
 
-def backups_to_keep(facts: ClusterFacts, options: RestoreOptions) -> dict[int, str]:
+def backups_to_keep(facts: Cluster, options: RestoreOptions) -> dict[int, str]:
     """Return the backups of earlier takeovers that a newer one must not replace, by their guests' VMIDs at the source.
 
     A backup that the operator chose is kept until the command names its guest, and that guest has a backup which is

@@ -21,15 +21,13 @@ from pvefleet.core.formatting import count, listed, named, selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.archive_configs import ArchiveConfig
 from pvefleet.facts.backup.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.features.guests.findings import has_unparsable_output, reading_findings, uncertain_match_findings
 from pvefleet.features.guests.listing import selector_scope, tags_of
 from pvefleet.features.guests.selector import Candidate, Selection, Selector, SelectorError, TermKind, select
 from pvefleet.features.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.model.guests.inventory import guest_inventory
-from pvefleet.model.membership import membership
+from pvefleet.model.cluster import Cluster
 
 _GUEST_NAME = re.compile(r"[A-Za-z][A-Za-z0-9.-]*")
 """Notes of this form are taken for the guest's name, which backup jobs write there by default."""
@@ -47,7 +45,7 @@ _SET_PASSWORD = (
 )
 
 
-def points_to_identify(facts: ClusterFacts, selector: Selector) -> list[RestorePoint]:
+def points_to_identify(facts: Cluster, selector: Selector) -> list[RestorePoint]:
     """Return the newest readable backup of each deleted guest whose name *selector* or the report needs."""
     deleted = _deleted_guests(facts)
     if not selector.has_term(TermKind.NAME, TermKind.PATTERN, TermKind.TAG):
@@ -57,7 +55,7 @@ def points_to_identify(facts: ClusterFacts, selector: Selector) -> list[RestoreP
 
 
 def backup_list(
-    facts: ClusterFacts, selector: Selector, configs: Mapping[int, ArchiveConfig], on: Sequence[str] = ()
+    facts: Cluster, selector: Selector, configs: Mapping[int, ArchiveConfig], on: Sequence[str] = ()
 ) -> GuestBackupsReport:
     """Return the report of ``guest.backups``.
 
@@ -66,7 +64,7 @@ def backup_list(
         configs: the configurations that were read from the backups of deleted guests, by VMID.
         on: list only the backups that one of these nodes can read.
     """
-    found, inventory = restore_points(facts), guest_inventory(facts)
+    found, inventory = restore_points(facts), facts.guest_inventory
     selection, existing = _select(facts, selector, configs), {guest.vmid: guest for guest in inventory.guests}
     now = int(datetime.fromisoformat(facts.taken_at).timestamp())
     guests, shown = [], []
@@ -82,7 +80,7 @@ def backup_list(
             guests.append(GuestBackups(vmid, backups[0].type, name, "", True if inventory.known else None, backups))
     gaps = [gap for gap in found.gaps if gap.is_not_saved] or found.gaps
     findings = (
-        *reading_findings(facts, membership(facts)),
+        *reading_findings(facts, facts.membership),
         *uncertain_match_findings(facts, selection),
         *(_gap_finding(facts, gap) for gap in gaps if facts.responding_nodes),
         *_key_findings([point for points in shown for point in points]),
@@ -97,8 +95,8 @@ def backup_list(
     )
 
 
-def _deleted_guests(facts: ClusterFacts) -> dict[int, tuple[RestorePoint, ...]]:
-    existing = {guest.vmid for guest in guest_inventory(facts).guests}
+def _deleted_guests(facts: Cluster) -> dict[int, tuple[RestorePoint, ...]]:
+    existing = {guest.vmid for guest in facts.guests}
     return {vmid: points for vmid, points in restore_points(facts).by_vmid.items() if vmid not in existing}
 
 
@@ -109,9 +107,9 @@ def _deleted_name(points: Sequence[RestorePoint], config: ArchiveConfig | None) 
     return next(filter(_GUEST_NAME.fullmatch, notes), None)
 
 
-def _select(facts: ClusterFacts, selector: Selector, configs: Mapping[int, ArchiveConfig]) -> Selection:
+def _select(facts: Cluster, selector: Selector, configs: Mapping[int, ArchiveConfig]) -> Selection:
     """Select among the existing and the deleted guests. A deleted guest is stopped, and has no node and no pool."""
-    inventory, candidates = guest_inventory(facts), []
+    inventory, candidates = facts.guest_inventory, []
     for vmid, points in _deleted_guests(facts).items():
         config = configs.get(vmid)
         tags = frozenset(tags_of(config.conf)) if config else None
@@ -146,7 +144,7 @@ def _listed_backup(point: RestorePoint, now: int) -> ListedBackup:
     )
 
 
-def _gap_finding(facts: ClusterFacts, gap: ListingGap) -> Finding:
+def _gap_finding(facts: Cluster, gap: ListingGap) -> Finding:
     if gap.is_not_saved:
         return SOURCE_NOT_RECORDED.finding("file", "the saved file does not list the backups", ["restore-points"])
     is_reachable = any(node.name == gap.node for node in facts.responding_nodes)
@@ -180,11 +178,11 @@ def _corrupt_findings(newest: Sequence[RestorePoint]) -> Iterator[Finding]:
         yield NEWEST_BACKUP_CORRUPT.finding(named(vmids, "guest"), message, guests=selector_for(vmids))
 
 
-def _omission_findings(facts: ClusterFacts, found: RestorePoints, selection: Selection) -> Iterator[Finding]:
+def _omission_findings(facts: Cluster, found: RestorePoints, selection: Selection) -> Iterator[Finding]:
     for storage in found.disabled:
         message = f"backup storage {storage} is disabled and was not listed"
         yield BACKUPS_OMITTED.finding(storage, message, node=facts.responding_nodes[0].name)
-    unselected = ({guest.vmid for guest in guest_inventory(facts).guests} | found.by_vmid.keys()) - set(selection.vmids)
+    unselected = ({guest.vmid for guest in facts.guests} | found.by_vmid.keys()) - set(selection.vmids)
     if renamed := [(node, volid) for node, vmid, volid in found.undated if vmid not in unselected]:
         message = f"the list omits {count(len(renamed), 'renamed archive')}"
         evidence = [listed([f"{volid} on {node}" for node, volid in renamed])]

@@ -6,7 +6,6 @@ from collections.abc import Collection
 
 from pvefleet.cli.fleet import Fleet
 from pvefleet.facts.backup.backups import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.backup.restore_points import has_unlisted_server
@@ -15,6 +14,7 @@ from pvefleet.features.guests.selector import named_vmids, parse
 from pvefleet.features.recovery.guest_restore.archive_command import read_archive_configs
 from pvefleet.features.recovery.guest_restore.listing import backup_list, points_to_identify
 from pvefleet.features.recovery.guest_restore.listing_report import GuestBackupsReport
+from pvefleet.model.cluster import Cluster
 
 _MAX_FILTERS = 8
 """Each VMID costs a call of pvesh on every node, so one complete listing is better for more guests."""
@@ -33,7 +33,7 @@ def list_backups(fleet: Fleet, text: str) -> GuestBackupsReport:
     return backup_list(facts, selector, configs, fleet.selected_node_names)
 
 
-def read_restore_points(fleet: Fleet, vmids: Collection[int], *sections: Section) -> ClusterFacts:
+def read_restore_points(fleet: Fleet, vmids: Collection[int], *sections: Section) -> Cluster:
     """Read RESTORE_POINTS and *sections*. With *vmids*, the backups of other guests may be missing."""
     sections = (RESTORE_POINTS, *sections)
     if fleet.record or fleet.replay or fleet.offline:

@@ -15,7 +15,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.backup.archive_configs import DiskContent
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.backup.hold import KEEP_HA
@@ -30,6 +29,7 @@ from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.features.recovery.guest_restore.scripts import ASIDE, LEFTOVERS
 from pvefleet.model.advice.deletion import Deletion
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.detached_tasks import task_on
 
 _BEFORE_START = ("verify", "hold", "aside", "restore")
@@ -58,7 +58,7 @@ class _Progress:
     def is_restored(self) -> bool:
         return self.acted("restore") and not (self.failed("restore") or self.awaits_release)
 
-    def has_damaged_backup(self, facts: ClusterFacts) -> bool:
+    def has_damaged_backup(self, facts: Cluster) -> bool:
         unreadable = self.failed("verify") or (self.guest.skips_verification and self.failed("restore"))
         return unreadable and has_damaged_archive(facts, self.guest)
 
@@ -191,7 +191,7 @@ def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[NextSt
         yield from steps
 
 
-def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
+def leftover_notes(facts: Cluster, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
     """Yield a note for each volume that a failed restore has left. *facts* must hold TASKS and GUEST_CONFIGS."""
     read = {node.name for node in facts.responding_nodes if node[TASKS].is_read}
     if unread := sorted({guest.node for guest in guests} - read):
@@ -207,7 +207,7 @@ def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: st
             yield leftover_step(facts, guest, volume)
 
 
-def leftover_step(facts: ClusterFacts, guest: RestoredGuest, volume: str) -> NextStep:
+def leftover_step(facts: Cluster, guest: RestoredGuest, volume: str) -> NextStep:
     """Return the step that lists, inspects or deletes what a failed restore has left."""
     restore = f"a failed restore of {guest.label} on {guest.node}"
     if volume.endswith(":"):
@@ -232,7 +232,7 @@ def command_to_start_held(vmids: Sequence[int], options: RestoreOptions) -> Task
     return TaskCall("guest.start", _selector(vmids)).stating_off(options.off)
 
 
-def describe_taken_over(decision: Decision, facts: ClusterFacts) -> str:
+def describe_taken_over(decision: Decision, facts: Cluster) -> str:
     """Return the guests that an earlier takeover has restored, and what the operator can still do with them."""
     parts = [format_vmids(decision.taken_over)]
     if decision.kept:

@@ -27,9 +27,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.archive_configs import DiskContent
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.features.failover.decide import cluster_storages, cluster_time
+from pvefleet.features.failover.decide import cluster_time
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.disks import missing_disks
 from pvefleet.features.guests.comparison.findings import data_finding, doubt_findings
@@ -44,13 +42,11 @@ from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.premise import OldVolume
 from pvefleet.features.snapshots.external_tools import SENDERS, tool_of_snapshot
 from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.identity import guest_uid
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
 from pvefleet.model.guests.ownership import confirmed_owners
-from pvefleet.model.membership import cluster_nodes, membership
 from pvefleet.model.quorum.expected_votes import are_confirmed_down
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.target_only import pool_of, unavailable_for_guest
 from pvefleet.model.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.model.replicas.volumes import (
@@ -107,12 +103,12 @@ _FAILOVER_FIX = (
 
 
 @cached_per_facts
-def zfs_volumes(facts: ClusterFacts) -> Mapping[int, list[tuple[str, str]]]:
+def zfs_volumes(facts: Cluster) -> Mapping[int, list[tuple[str, str]]]:
     """Return the node and dataset of each guest volume on the cluster's ZFS storages, by the VMID in its name."""
-    storages = replication_view(facts).storages.value
+    storages = facts.storages.value
     parents = {storage.get("pool") for storage in storages.values() if is_local_zfs(storage)}
     found: dict[int, list[tuple[str, str]]] = defaultdict(list)
-    for node in cluster_nodes(facts):
+    for node in facts.deciding_nodes:
         pool = pool_of(facts, node.name)
         for dataset in pool.datasets if pool else ():
             parent, _, name = dataset.rpartition("/")
@@ -122,11 +118,11 @@ def zfs_volumes(facts: ClusterFacts) -> Mapping[int, list[tuple[str, str]]]:
 
 
 @cached_per_facts
-def _borrowed_volumes(facts: ClusterFacts) -> frozenset[str]:
+def _borrowed_volumes(facts: Cluster) -> frozenset[str]:
     """Return the names of the volumes that a guest with another VMID uses, such as the base of a linked clone."""
     return frozenset(
         match[0]
-        for guest in guest_inventory(facts).guests
+        for guest in facts.guests
         for key, value in (guest.conf.options if guest.conf else ())
         if is_volume(key)
         for match in _VOLUME_NAME.finditer(first_volume(value))
@@ -135,7 +131,7 @@ def _borrowed_volumes(facts: ClusterFacts) -> frozenset[str]:
 
 
 def volumes_to_rename(
-    facts: ClusterFacts, backup: ChosenBackup, *, target: str, key: str, storages: Mapping[str, Storage]
+    facts: Cluster, backup: ChosenBackup, *, target: str, key: str, storages: Mapping[str, Storage]
 ) -> tuple[OldVolume, ...]:
     """Return the guest's ZFS volumes on all nodes, which replication of the restored guest would delete as stale.
 
@@ -155,25 +151,25 @@ def volumes_to_rename(
     )
 
 
-def _reservation(facts: ClusterFacts, node: str, dataset: str) -> int:
+def _reservation(facts: Cluster, node: str, dataset: str) -> int:
     pool = pool_of(facts, node)
     return pool.datasets[dataset].reservation if pool else 0
 
 
-def may_keep_old_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> bool:
+def may_keep_old_volumes(facts: Cluster, backup: ChosenBackup, node: str) -> bool:
     """Return whether *node* may have old volumes of the guest that the restore cannot rename."""
-    is_member = any(member.name == node for member in cluster_nodes(facts))
+    is_member = any(member.name == node for member in facts.deciding_nodes)
     is_unread = not is_member or pool_of(facts, node) is None or node in checks.nodes_without_pmxcfs(facts)
     return is_unread or pool_hiding_volumes(facts, backup, node) is not None
 
 
-def pool_hiding_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> UnavailablePool | None:
+def pool_hiding_volumes(facts: Cluster, backup: ChosenBackup, node: str) -> UnavailablePool | None:
     """Return the unavailable pool in which *node* may have old volumes of the guest, which cannot be renamed."""
-    configs = (replication_view(facts).configs.get(backup.vmid), backup.config.conf)
+    configs = (facts.replication.configs.get(backup.vmid), backup.config.conf)
     return next(filter(None, (unavailable_for_guest(facts, node, backup.vmid, conf) for conf in configs if conf)), None)
 
 
-def _free_name(facts: ClusterFacts, node: str, dataset: str, key: str) -> str:
+def _free_name(facts: Cluster, node: str, dataset: str, key: str) -> str:
     (parent, _, name), pool = dataset.rpartition("/"), pool_of(facts, node)
     names = (f"{parent}/old-{key}{f'.{number}' if number > 1 else ''}-{name}" for number in count(1))
     return next(name for name in names if pool is None or name not in pool.datasets)
@@ -208,9 +204,9 @@ def has_same_devices(backup: ChosenBackup, guest: Guest | None) -> bool:
     return guest is not None and guest.conf is not None and devices <= set(guest.conf.options)
 
 
-def disabled_backup_jobs_findings(facts: ClusterFacts, held: Sequence[Guest]) -> Iterator[Finding]:
+def disabled_backup_jobs_findings(facts: Cluster, held: Sequence[Guest]) -> Iterator[Finding]:
     """Yield a finding for each backup job that holding these guests disables for all its other guests too."""
-    lists = (node[BACKUP_JOBS].or_none for node in cluster_nodes(facts))
+    lists = (node[BACKUP_JOBS].or_none for node in facts.deciding_nodes)
     for job in next((jobs for jobs in lists if jobs is not None), ()):
         if job.pool:
             included = [guest.vmid for guest in held if guest.pool == job.pool]
@@ -227,7 +223,7 @@ def disabled_backup_jobs_findings(facts: ClusterFacts, held: Sequence[Guest]) ->
             yield BACKUP_JOB_PAUSED.finding(job.id, message)
 
 
-def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
+def use_of_vmid(facts: Cluster, vmid: int) -> str:
     """Return a clause that says what uses a VMID; empty if nothing is known to.
 
     *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS and HELD_GUESTS.
@@ -240,20 +236,19 @@ def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
         return f"the volume {dataset} exists on {node}"
     if vmid in ha_states(facts):
         return f"an HA resource with the VMID {vmid} exists"
-    if jobs := [job.id for job in replication_view(facts).jobs_of(vmid)]:
+    if jobs := [job.id for job in facts.replication.jobs_of(vmid)]:
         return f"replication job {jobs[0]} exists"
     return f"guest {vmid} is held after an unfinished restore" if vmid in held_guests(facts).or_else(()) else ""
 
 
 @cached_per_facts
-def ha_states(facts: ClusterFacts) -> Mapping[int, str]:
+def ha_states(facts: Cluster) -> Mapping[int, str]:
     """Return the requested state of each HA resource, by VMID."""
-    lists = (node[GUEST_CONFIGS].ha.or_none for node in cluster_nodes(facts) if node.has(GUEST_CONFIGS))
-    resources = next((found for found in lists if found is not None), ())
+    resources = facts.ha_resources.or_else(())
     return {resource.vmid: resource.state or "started" for resource in resources if resource.vmid is not None}
 
 
-def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Finding | None:
+def running_finding(facts: Cluster, vmid: int, guest: Guest | None) -> Finding | None:
     """Return a finding if the original may be running, or a task may be working on it."""
     obstacle = _why_original_may_run(facts, vmid, guest)
     if obstacle is None:
@@ -263,7 +258,7 @@ def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Find
     return ORIGINAL_MAY_RUN.finding(str(vmid), message, fix=fix, node=guest.node if guest else "")
 
 
-def _why_original_may_run(facts: ClusterFacts, vmid: int, guest: Guest | None) -> tuple[str, Fix] | None:
+def _why_original_may_run(facts: Cluster, vmid: int, guest: Guest | None) -> tuple[str, Fix] | None:
     """Return the cause and its fix, or None if the original is known to be stopped and idle."""
     stopped = checks.runs_nowhere(facts, vmid=vmid)
     if stopped.final:
@@ -274,28 +269,28 @@ def _why_original_may_run(facts: ClusterFacts, vmid: int, guest: Guest | None) -
         return None
     if guest.owner_down:
         return _why_dead_owner_may_run(facts, guest.node)
-    if all(node.name != guest.node for node in cluster_nodes(facts)):
+    if all(node.name != guest.node for node in facts.deciding_nodes):
         return f"its node {guest.node} is running, but is not quorate or could not be read", _NODE_UNREAD_FIX
     if guest.node in checks.nodes_without_pmxcfs(facts):
         return f"/etc/pve could not be read on its node {guest.node}", _PMXCFS_FIX
-    if guest.has_running_task is None:
+    if guest.has_running_task.is_unknown:
         return f"the tasks on {guest.node} could not be read", _TASK_FIX
-    if guest.has_running_task:
+    if guest.has_running_task.is_yes:
         return f"a task is working on it on {guest.node}", _TASK_FIX
     return None
 
 
-def _why_dead_owner_may_run(facts: ClusterFacts, owner: str) -> tuple[str, Fix] | None:
+def _why_dead_owner_may_run(facts: Cluster, owner: str) -> tuple[str, Fix] | None:
     """Return why the offline *owner* is not confirmed to be down, with the fix; None if it is confirmed."""
     down = are_confirmed_down(facts, names=(owner,))
     if down.met:
         return None
     # Neither --off nor node.evidence accepts a node that hosts.toml does not list.
-    is_known = facts.find_node(owner) is not None or any(peer.name == owner for peer in membership(facts).peers)
+    is_known = facts.find_node(owner) is not None or any(peer.name == owner for peer in facts.membership.peers)
     return down.why, _NODE_DOWN_FIX if is_known else _FORMER_NODE_FIX
 
 
-def surviving_disks_finding(facts: ClusterFacts, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
+def surviving_disks_finding(facts: Cluster, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
     """Return a finding if any disk of a held guest exists, or may exist. *facts* must hold HELD_VOLUMES."""
     if guest.conf and (unavailable := unavailable_for_guest(facts, guest.node, guest.vmid)):
         message = f"guest {guest.vmid} is held, and may have disks that are newer than the backup: {unavailable.why}"
@@ -312,13 +307,13 @@ def surviving_disks_finding(facts: ClusterFacts, guest: Guest, storages: Mapping
     return HELD_GUEST_HAS_DISKS.finding(str(guest.vmid), message, evidence, node=guest.node)
 
 
-def unexplained_data_finding(facts: ClusterFacts, backup: ChosenBackup) -> Finding | None:
+def unexplained_data_finding(facts: Cluster, backup: ChosenBackup) -> Finding | None:
     """Return a finding if the guest has volumes that its configuration lacks, and that may be newer than the backup."""
     comparison = compare_with_config(facts)
     volumes = comparison.volumes.get(backup.vmid, ())
     if all(volume.is_unchanged_replica and volume.replicated_at <= backup.taken for volume in volumes):
         return None
-    guest = guests_by_vmid(facts).get(backup.vmid)
+    guest = facts.guests_by_vmid.get(backup.vmid)
     if guest and not awaits_verification(facts, guest.vmid) and not missing_disks(facts, guest, volumes):
         return None  # The operator resets a complete guest, and the restore keeps all its volumes.
     if (cause := data_finding(facts, comparison, backup.vmid)) is None:
@@ -329,16 +324,16 @@ def unexplained_data_finding(facts: ClusterFacts, backup: ChosenBackup) -> Findi
     )
 
 
-def unsearched_findings(facts: ClusterFacts, vmids: Sequence[int]) -> Iterator[Finding]:
+def unsearched_findings(facts: Cluster, vmids: Sequence[int]) -> Iterator[Finding]:
     """Yield the storages that could not be searched, if the configuration of one of these guests may be outdated."""
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     if any(is_from_rebuild(facts, vmid) if vmid in guests else recent_rebuild(facts) for vmid in vmids):
         # An unreachable member has a finding of its own.
         doubts = compare_with_config(facts).doubts
         yield from doubt_findings(doubt for doubt in doubts if facts.responding_node(doubt.node))
 
 
-def _has_survived(facts: ClusterFacts, guest: Guest, volume: str, storages: Mapping[str, Storage]) -> bool | None:
+def _has_survived(facts: Cluster, guest: Guest, volume: str, storages: Mapping[str, Storage]) -> bool | None:
     """Return whether a volume exists on the guest's node; None if that is unknown."""
     name, pool = volume.partition(":")[0], pool_of(facts, guest.node)
     if name in storages and is_local_zfs(storages[name]) and pool is not None:
@@ -390,7 +385,7 @@ def _identities(conf: GuestConf) -> Iterator[tuple[str, frozenset[str]]]:
     yield "name", frozenset(filter(None, [conf.get("name") or conf.get("hostname")]))
 
 
-def replica_target_finding(facts: ClusterFacts, vmid: int, node: str) -> Finding | None:
+def replica_target_finding(facts: Cluster, vmid: int, node: str) -> Finding | None:
     """Return a finding if another tool replicates to a volume of the VMID on the target *node*.
 
     The sender's snapshots are also on the disks that it sends, and on their replicas of Proxmox VE.
@@ -409,7 +404,7 @@ def replica_target_finding(facts: ClusterFacts, vmid: int, node: str) -> Finding
     return None
 
 
-def newer_replica_finding(facts: ClusterFacts, backup: ChosenBackup, guest: Guest | None) -> Finding | None:
+def newer_replica_finding(facts: Cluster, backup: ChosenBackup, guest: Guest | None) -> Finding | None:
     """Return a finding if another node has newer data of the guest than the backup: a replica, or shared disks."""
     synced, node = _newest_replica(facts, backup.vmid, owner=guest.node if guest else "")
     if synced <= backup.taken:
@@ -422,7 +417,7 @@ def newer_replica_finding(facts: ClusterFacts, backup: ChosenBackup, guest: Gues
     return REPLICA_IS_NEWER.finding(subject, message, fix=fix, node=node, lost=guest.node)
 
 
-def _newest_replica(facts: ClusterFacts, vmid: int, *, owner: str) -> tuple[int, str]:
+def _newest_replica(facts: Cluster, vmid: int, *, owner: str) -> tuple[int, str]:
     """Return the time and the node of the guest's newest replica outside its *owner*; the time is 0 without any."""
     snapshots: dict[str, list[set[str]]] = defaultdict(list)
     for node, dataset in zfs_volumes(facts).get(vmid, ()):
@@ -436,9 +431,9 @@ def _newest_replica(facts: ClusterFacts, vmid: int, *, owner: str) -> tuple[int,
     return newest
 
 
-def _shared_disks_finding(facts: ClusterFacts, backup: ChosenBackup, guest: Guest) -> Finding | None:
+def _shared_disks_finding(facts: Cluster, backup: ChosenBackup, guest: Guest) -> Finding | None:
     """Return a finding if a failover could start the guest of a dead node from its disks on shared storage."""
-    storages = cluster_storages(facts)
+    storages = facts.storages_for_change.or_none
     if guest.conf is None or storages is None:
         return None
     needs = needs_from_config(guest.vmid, guest.type, guest.conf, storages)

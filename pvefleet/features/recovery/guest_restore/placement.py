@@ -16,8 +16,6 @@ from pvefleet.core.formatting import listed, size
 from pvefleet.core.storage.operations import allocates_thinly
 from pvefleet.core.storage.types import is_shared
 from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.storage.separate_storages import UNRESPONSIVE
 from pvefleet.features.failover.placement import PlacementTerms, place_guests
 from pvefleet.features.guests.ceph_pools import full_pools_by_storage
@@ -28,6 +26,7 @@ from pvefleet.features.guests.placement.target_node import target_node
 from pvefleet.features.guests.storages import storages_of
 from pvefleet.features.recovery.guest_restore.checks import writable_nodes
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.last_write import LastWriteBounds
 from pvefleet.model.guests.guest import Guest, GuestState
 
@@ -70,11 +69,11 @@ class Placer:
     *facts* must hold ROOM. *to* and *storage* are the values of ``--to`` and ``--storage``.
     """
 
-    def __init__(self, facts: ClusterFacts, storages: Mapping[str, Storage], *, to: str, storage: str) -> None:
+    def __init__(self, facts: Cluster, storages: Mapping[str, Storage], *, to: str, storage: str) -> None:
         self._storages, self._to, self._storage = storages, to, storage
         self._nodes = {name: target_node(facts, name) for name in writable_nodes(facts)}
         rows = {
-            (node.name, row.name): row for node in facts.responding_nodes for row in node[ROOM].storages.or_else(())
+            (node.name, row.name): row for node in facts.responding_nodes for row in node.storage_states.or_else(())
         }
         self._free = {place: row.available * 1024 for place, row in rows.items() if row.status == "active"}
         self._unresponsive = {place for place, row in rows.items() if row.status == UNRESPONSIVE}

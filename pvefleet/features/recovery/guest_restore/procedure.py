@@ -25,7 +25,6 @@ from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -55,9 +54,8 @@ from pvefleet.features.recovery.guest_restore.options import NAME, RestoreOption
 from pvefleet.features.recovery.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.features.recovery.guest_restore.vmid_rules import unknown_rules_notes
 from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import unresponsive_members
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.unread_sources import plan_timeout_findings
 
 CONFIRMATION = "reset to backup"
@@ -138,11 +136,11 @@ class RestoreGuests(Procedure[Premise]):
             return Confirmation(", ".join(statements))
         return Confirmation(", ".join((*statements, CONFIRMATION)))
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from self.choice.remarks
         if self.options.held:
             comparison, selected = compare.compare_with_config(facts), self._backups.keys()
-            unconfigured = comparison.by_vmid.keys() - guests_by_vmid(facts).keys() - selected
+            unconfigured = comparison.by_vmid.keys() - facts.guests_by_vmid.keys() - selected
             yield from filter(None, (data_finding(facts, comparison, vmid) for vmid in sorted(unconfigured)))
         if self._is_empty:
             return
@@ -157,10 +155,10 @@ class RestoreGuests(Procedure[Premise]):
         places = (place for guest in decision.guests for place in steps.volume_places(guest))
         yield from stale_import_findings(facts, places)
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(guests=() if self._is_empty else tuple(self._decide(facts).rows))
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         if self._is_empty:
             raise NothingToDo("no selected guest is held" if self.options.held else "no guest is selected")
         decision = self._decide(facts)
@@ -179,7 +177,7 @@ class RestoreGuests(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         return steps.restore_lanes(premise, self._backups, self.options, self.key)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         decision = self._decide(facts)
         ages = {row.guest: row.copy_age or 0 for row in decision.rows}
         replaced = [guest.vmid for guest in premise.guests if _replaces(guest)]
@@ -210,7 +208,7 @@ class RestoreGuests(Procedure[Premise]):
             lines.append(f"not restored: {gates.format_vmids([vmid for vmid, _ in premise.blocked])}")
         return (*lines, *unknown_rules_notes(facts))
 
-    def _copy_impact(self, premise: Premise, facts: ClusterFacts) -> Iterator[str]:
+    def _copy_impact(self, premise: Premise, facts: Cluster) -> Iterator[str]:
         """Yield the total size of the backups, and the time of the longest restore unless that is short."""
         backups, copies = self._backups, {}
         for guest in (guest for guest in premise.guests if not guest.is_restored):
@@ -241,7 +239,7 @@ class RestoreGuests(Procedure[Premise]):
     def _backups(self) -> dict[int, ChosenBackup]:
         return {backup.vmid: backup for backup in self.choice.backups}
 
-    def _decide(self, facts: ClusterFacts) -> Decision:
+    def _decide(self, facts: Cluster) -> Decision:
         return decide_restore(
             facts, self.options, self.choice, key=self.key, accepted=self.accepted, stranded=dict(self.stranded)
         )
@@ -251,14 +249,14 @@ def _replaces(guest: RestoredGuest) -> bool:
     return guest.old is not None or bool(guest.volumes)
 
 
-def timeout_findings(facts: ClusterFacts, vmids: Sequence[int], planned: Sequence[RestoredGuest]) -> Iterator[Finding]:
+def timeout_findings(facts: Cluster, vmids: Sequence[int], planned: Sequence[RestoredGuest]) -> Iterator[Finding]:
     """Yield a finding for each ZFS listing that timed out on an owner, a target or a replication peer of *vmids*.
 
     A VMID without a configuration may have volumes anywhere, so it involves every node.
     """
-    owners = {guest.vmid: guest.node for guest in guest_inventory(facts).guests}
+    owners = {guest.vmid: guest.node for guest in facts.guests}
     if owners.keys() >= (selected := set(vmids)):
-        jobs = (job for job in replication_view(facts).jobs if job.guest in selected)
+        jobs = (job for job in facts.replication.jobs if job.guest in selected)
         involved = {owners[vmid] for vmid in selected} | {guest.node for guest in planned}
         involved |= {node for job in jobs for node in (job.source, job.target) if node}
         facts = replace(facts, nodes=tuple(node for node in facts.nodes if node.name in involved))

@@ -14,7 +14,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.backups import RESTORE_POINTS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup.other_site import SiteGuests, link_of
 from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.guests.listing import selector_scope
@@ -22,17 +21,15 @@ from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.selector import Candidate, SelectorScope, TermKind, parse, select
 from pvefleet.features.recovery.guest_restore.choice import points_of
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
-from pvefleet.model.guests.inventory import guest_inventory
+from pvefleet.model.cluster import Cluster
 
 
-def selected_vmids(
-    facts: ClusterFacts, options: RestoreOptions, source_guests: ClusterFacts | None = None
-) -> tuple[int, ...]:
+def selected_vmids(facts: Cluster, options: RestoreOptions, source_guests: Cluster | None = None) -> tuple[int, ...]:
     """Return the guests that the options select. A deleted guest counts if it is named by its VMID, or is held.
 
     With ``--from``, the selector refers to *source_guests*. If these are unknown, each guest with a backup counts.
     """
-    inventory, selector, held = guest_inventory(facts), parse(options.guests), held_guests(facts).or_none
+    inventory, selector, held = facts.guest_inventory, parse(options.guests), held_guests(facts).or_none
     if not inventory.known or (options.held and held is None):
         raise Refused("no node returned the list of guests and their holds", hint=suggest(TaskCall("cluster.status")))
     ranges = [term for term in selector.terms if term.kind is TermKind.RANGE]
@@ -44,7 +41,7 @@ def selected_vmids(
     elif source_guests is None:
         scope, named = SelectorScope((), (), None), named | backed_up
     else:
-        scope = selector_scope(source_guests, guest_inventory(source_guests))
+        scope = selector_scope(source_guests, source_guests.guest_inventory)
     nodes = {guest.vmid: guest.node for guest in scope.guests}
     deleted = [Candidate(vmid, "", "", False, frozenset(), "") for vmid in named - nodes.keys()]
     vmids = select(selector, replace(scope, guests=(*scope.guests, *deleted))).vmids
@@ -54,11 +51,11 @@ def selected_vmids(
     )
 
 
-def _backed_up(facts: ClusterFacts, options: RestoreOptions) -> set[int]:
+def _backed_up(facts: Cluster, options: RestoreOptions) -> set[int]:
     return {vmid for vmid in restore_points(facts).by_vmid if points_of(facts, options, vmid)}
 
 
-def _awaiting_restore(facts: ClusterFacts, options: RestoreOptions, source_guests: ClusterFacts | None) -> set[int]:
+def _awaiting_restore(facts: Cluster, options: RestoreOptions, source_guests: Cluster | None) -> set[int]:
     """Return the guests that are held for the source, by their VMIDs there, or else those held because of their disks.
 
     A restore may keep part of a hold, which does not count.
@@ -67,14 +64,14 @@ def _awaiting_restore(facts: ClusterFacts, options: RestoreOptions, source_guest
     held = {vmid for vmid, guest in holds.items() if guest.site == site and not guest.released}
     known = SiteGuests(source_guests) if source_guests else None
     renumbered = {}
-    for guest in guest_inventory(facts).guests:
+    for guest in facts.guests:
         if known and guest.vmid in held and (link := link_of(facts, guest)):
             vmids = [other.vmid for other in known.counterparts(link)]
             renumbered[guest.vmid] = guest.vmid if guest.vmid in vmids else next(iter(vmids), guest.vmid)
     return {renumbered.get(vmid, vmid) for vmid in held}
 
 
-def source_storage_finding(facts: ClusterFacts, source: Standby) -> Finding | None:
+def source_storage_finding(facts: Cluster, source: Standby) -> Finding | None:
     """Return a finding if the storage with the other cluster's backups is not named, or not an enabled one."""
     listings = [value for node in facts.responding_nodes if (value := node[RESTORE_POINTS].or_none)]
     names = sorted({listing.storage for value in listings for listing in value.listings})
@@ -88,7 +85,7 @@ def source_storage_finding(facts: ClusterFacts, source: Standby) -> Finding | No
 
 
 def source_findings(
-    facts: ClusterFacts, options: RestoreOptions, vmids: Sequence[int], source_guests: ClusterFacts | None
+    facts: Cluster, options: RestoreOptions, vmids: Sequence[int], source_guests: Cluster | None
 ) -> Iterator[Finding]:
     """Yield what ``@all`` has left out, or could not know."""
     source = options.source
@@ -98,7 +95,7 @@ def source_findings(
         message = f"{source.source} could not be read, so each guest with a backup on {source.backups} is selected"
         yield SOURCE_GUESTS_UNKNOWN.finding(source.source, message)
         return
-    existing = {guest.vmid for guest in guest_inventory(source_guests or facts).guests}
+    existing = {guest.vmid for guest in (source_guests or facts).guests}
     foreign = () if source else {table.backups for table in options.standby_tables}
     deleted = sorted(_backed_up(facts, options) - {*vmids, *existing})
     if skipped := [vmid for vmid in deleted if points_of(facts, options, vmid)[0].storage not in foreign]:

@@ -15,7 +15,6 @@ from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step, blocked_st
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers
 from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -39,6 +38,7 @@ from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.options import NAME, RestoreOptions, format_time
 from pvefleet.features.recovery.guest_restore.premise import Premise, RestoredGuest, WayBack
 from pvefleet.features.recovery.guest_restore.scripts import GuestCommands
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum.expected_votes import are_confirmed_down
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, first_unmet
@@ -98,11 +98,11 @@ def volume_places(guest: RestoredGuest) -> Iterator[pending_imports.Place]:
     return ((node, guest.vmid) for node in dict.fromkeys((guest.node, *(volume.node for volume in guest.volumes))))
 
 
-def _is_restored_or(facts: ClusterFacts, *, restored: Check, checks: tuple[Check, ...]) -> Verdict:
+def _is_restored_or(facts: Cluster, *, restored: Check, checks: tuple[Check, ...]) -> Verdict:
     return MET if restored(facts).met else first_unmet(checks, facts)
 
 
-def _requires_restore(facts: ClusterFacts, *, restored: Check, idle: Check) -> Verdict:
+def _requires_restore(facts: Cluster, *, restored: Check, idle: Check) -> Verdict:
     """Check that the restore has succeeded. If its task has ended without success, waiting does not help."""
     verdict = restored(facts)
     return failed_permanently("the guest was not restored") if not verdict.met and idle(facts).met else verdict
@@ -445,6 +445,6 @@ def _final(check: Check) -> Check:
     return partial(_without_waiting, check=check)
 
 
-def _without_waiting(facts: ClusterFacts, *, check: Check) -> Verdict:
+def _without_waiting(facts: Cluster, *, check: Check) -> Verdict:
     verdict = check(facts)
     return verdict if verdict.met or verdict is gates.OWNERS_DISAGREE else replace(verdict, final=True, transient=False)

@@ -18,7 +18,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.facts.backup.archive_configs import ArchiveDisk
 from pvefleet.facts.backup.takeovers import DIRECTORY, Takeover
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup import hold, other_site
 from pvefleet.features.guests.backup.other_site import SiteLink
 from pvefleet.features.guests.backup.restore_tests import guest_identity
@@ -29,6 +28,7 @@ from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.placement import needs_after_restore, target_storage
 from pvefleet.features.recovery.guest_restore.premise import RestoredGuest
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.verdict import MET, Verdict, unmet
 
@@ -92,7 +92,7 @@ def site_link(backup: ChosenBackup) -> SiteLink:
     return SiteLink(backup.site, backup.listed_vmid, guest_identity(backup.type, config.conf), config.name)
 
 
-def is_taken_over(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None) -> bool:
+def is_taken_over(facts: Cluster, backup: ChosenBackup, existing: Guest | None) -> bool:
     """Check whether *existing* is the backup's guest, and was restored from the backup's cluster before."""
     record = other_site.takeover_of(facts, existing) if existing else None
     return record is not None and record.source == backup.site and _is_same_guest(backup, existing)
@@ -113,7 +113,7 @@ def _is_same_guest(backup: ChosenBackup, guest: Guest | None) -> bool:
     return guest is not None and guest.conf is not None and not originals.identity_finding(backup, guest)
 
 
-def own_instance(facts: ClusterFacts, backup: ChosenBackup, guests: Mapping[int, Guest]) -> Guest | None:
+def own_instance(facts: Cluster, backup: ChosenBackup, guests: Mapping[int, Guest]) -> Guest | None:
     """Return the backup's guest in this cluster, which may have another VMID, or else the guest that has its VMID."""
     existing, link = guests.get(backup.vmid), site_link(backup)
     if _is_same_guest(backup, existing):
@@ -135,7 +135,7 @@ def _arguments_as(backup: ChosenBackup, options: RestoreOptions, vmid: int) -> t
 
 
 def collision_finding(
-    facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None, options: RestoreOptions
+    facts: Cluster, backup: ChosenBackup, existing: Guest | None, options: RestoreOptions
 ) -> Finding | None:
     """Return a finding unless the VMID is unused, or belongs to the same guest and is held or was taken over.
 
@@ -165,9 +165,7 @@ def collision_finding(
     return VMID_COLLISION.finding(str(vmid), f"{prefix}: {use}", evidence, arguments=arguments)
 
 
-def held_for_site(
-    facts: ClusterFacts, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None
-) -> RestoredGuest:
+def held_for_site(facts: Cluster, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None) -> RestoredGuest:
     """Return the plan of *guest* with the hold for its cluster. A guest that returns keeps its own ``onboot``."""
     is_original = existing is not None and other_site.takeover_of(facts, existing) is None
     needs = needs_after_restore(backup, {})
@@ -183,14 +181,14 @@ def held_for_site(
     )
 
 
-def data_loss(facts: ClusterFacts, backup: ChosenBackup, age: int) -> int:
+def data_loss(facts: Cluster, backup: ChosenBackup, age: int) -> int:
     """Return the seconds of writes that the backup lacks at most. *age* is the age of the backup."""
     stopped = other_site.stopped_at(facts, site_link(backup))
     return age if stopped is None else max(0, stopped - backup.taken)
 
 
 def mapping_finding(
-    facts: ClusterFacts, backup: ChosenBackup, storages: Mapping[str, Storage], options: RestoreOptions
+    facts: Cluster, backup: ChosenBackup, storages: Mapping[str, Storage], options: RestoreOptions
 ) -> Finding | None:
     """Return a finding with all storages and bridges of the guest that no possible target node has."""
     names = [name for name in checks.writable_nodes(facts) if name in backup.nodes and options.to in ("", name)]
@@ -232,7 +230,7 @@ def record_command(node: str, backup: ChosenBackup, key: str) -> Command:
     return Command(node, argv, 30.0, note=f"record the takeover in {DIRECTORY}/{backup.vmid}.json")
 
 
-def is_recorded(facts: ClusterFacts, *, vmid: int, key: str, newest_offered: int = 0) -> Verdict:
+def is_recorded(facts: Cluster, *, vmid: int, key: str, newest_offered: int = 0) -> Verdict:
     """Check that the restore *key* has recorded the guest's takeover, and any choice up to *newest_offered*."""
     record = other_site.takeover_records(facts).value.get(vmid)
     if record and record.key == key and record.newest_offered >= newest_offered:

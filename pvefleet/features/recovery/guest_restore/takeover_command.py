@@ -15,15 +15,13 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import BRIDGE_NAME, STORAGE_ID, Standby
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.base import BASE
-from pvefleet.facts.cluster import assemble
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.replay import offline
 from pvefleet.features.guests.backup import other_site
 from pvefleet.features.guests.backup.other_site import SiteGuests
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup, planning_options
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.takeover import mapped_backup, site_link
-from pvefleet.model.guests.inventory import guest_inventory, guests_by_vmid
+from pvefleet.model.cluster import Cluster, reconcile
 from pvefleet.transport.environment import expand_path
 
 
@@ -76,10 +74,10 @@ def _mapping(option: str, values: Sequence[str], name: re.Pattern[str]) -> dict[
     return mapping
 
 
-def read_source_guests(fleet: Fleet, source: Standby) -> ClusterFacts | None:
+def read_source_guests(fleet: Fleet, source: Standby) -> Cluster | None:
     """Return the guests of the other cluster, from its nodes or else from its configuration backup; None if unknown."""
     for facts in other_clusters.read_other_clusters(fleet, (source.source,)):
-        if guest_inventory(facts).known:
+        if facts.guest_inventory.known:
             return facts
     if not source.config_backup:
         return None
@@ -93,22 +91,22 @@ def read_source_guests(fleet: Fleet, source: Standby) -> ClusterFacts | None:
     return facts
 
 
-def _read_config_backup(path: Path) -> ClusterFacts:
+def _read_config_backup(path: Path) -> Cluster:
     """Return the facts in a file from ``cluster.backup``, or in the newest such file below a directory."""
     if path.is_dir() and not (path / "manifest.json").exists():
         files = [file for pattern in ("*.tar.gz", "*.tar.gz.enc") for file in path.rglob(pattern)]
         # Each download is a directory whose name sorts by time. A file without encryption is preferred.
         path = max(files, key=lambda file: (file.suffix != ".enc", file.parent.name, file.name), default=path)
     raw_facts, _, _ = offline.load(path, accepts_copy=False)
-    return assemble(replace(raw_facts, sections=frozenset({BASE, *other_clusters.SECTIONS})))
+    return reconcile(replace(raw_facts, sections=frozenset({BASE, *other_clusters.SECTIONS})))
 
 
 def with_sites(
     fleet: Fleet,
-    facts: ClusterFacts,
+    facts: Cluster,
     options: RestoreOptions,
     backups: Sequence[ChosenBackup],
-    source_guests: ClusterFacts | None,
+    source_guests: Cluster | None,
 ) -> tuple[ChosenBackup, ...]:
     """Return *backups*, in which those of other clusters have their site and their mappings.
 
@@ -117,10 +115,10 @@ def with_sites(
     """
     if options.as_id and not options.source:
         return tuple(backups)
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     by_storage = {table.backups: table for table in options.standby_tables}
     known = SiteGuests(source_guests).by_vmid if source_guests else {}
-    configs = {guest.vmid: guest.conf for guest in guest_inventory(source_guests).guests} if source_guests else {}
+    configs = {guest.vmid: guest.conf for guest in source_guests.guests} if source_guests else {}
     others: dict[str, SiteGuests] | None = None
     found = []
     for backup in backups:

@@ -19,7 +19,6 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.steps import blocked_step
 from pvefleet.facts.backup.trials import RESTORE_TESTS, TrialOutcome, TrialResult
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -33,7 +32,7 @@ from pvefleet.features.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.features.recovery.guest_restore.trial_decide import TrialDecision, TrialRequest, decide_tests
 from pvefleet.features.recovery.guest_restore.vmid_rules import unknown_rules_notes
 from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.cluster import Cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,11 +77,11 @@ class RunRestoreTests(Procedure[Premise]):
         if outcome.done and (source := self.request.options.source):
             yield suggest(TaskCall("runbook.drill --lost", source.source))
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         yield from (finding for finding in self.request.choice.remarks if finding.severity is not Severity.INFO)
         yield from self._decide(facts).findings
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: Cluster) -> Premise:
         decision = self._decide(facts)
         if not decision.tests and (blocked := list(decision.blocked.values())):
             codes = listed(list(dict.fromkeys(finding.code for finding in blocked)))
@@ -99,10 +98,10 @@ class RunRestoreTests(Procedure[Premise]):
             reason = f"{kind_by_code(code).name} ({code})"
             yield Lane((blocked_step(f"blocked/{vmid}", f"test the restore of guest {vmid} (blocked)", reason),))
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
         tested = {test.vmid for test in premise.tests}
         backups = [backup for backup in self.request.choice.backups if backup.vmid in tested]
-        age = span(max(0, replication_view(facts).clock - min(backup.taken for backup in backups)))
+        age = span(max(0, facts.replication.clock - min(backup.taken for backup in backups)))
         places = list(dict.fromkeys(f"{test.storage} on {test.node}" for test in premise.tests))
         lacking = [f"{disk.key} of guest {backup.vmid}" for backup in backups for disk in backup.config.lacking]
         lines = [
@@ -117,7 +116,7 @@ class RunRestoreTests(Procedure[Premise]):
             )
         return (*lines, *unknown_rules_notes(facts))
 
-    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
         return Details(similar_lanes=True)
 
     def run_details(self, outcome: Outcome[Premise]) -> Details:
@@ -127,7 +126,7 @@ class RunRestoreTests(Procedure[Premise]):
         results = ((test, trial_steps.result_of(facts, test)) for test in outcome.premise.tests)
         return Details(notes=tuple(_describe(test, result) for test, result in results if result))
 
-    def _decide(self, facts: ClusterFacts) -> TrialDecision:
+    def _decide(self, facts: Cluster) -> TrialDecision:
         return decide_tests(facts, self.request, self.accepted)
 
 

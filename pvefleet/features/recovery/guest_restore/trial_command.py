@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.features.guests.backup.restore_points import restore_points
@@ -16,6 +15,7 @@ from pvefleet.features.recovery.guest_restore.choice_command import find_backups
 from pvefleet.features.recovery.guest_restore.options import DEFAULT_PARALLEL, RestoreOptions, Start
 from pvefleet.features.recovery.guest_restore.trial import RunRestoreTests
 from pvefleet.features.recovery.guest_restore.trial_decide import FIRST_SPARE_ID, TrialRequest
+from pvefleet.model.cluster import Cluster
 
 _MAX_AGENT_TIMEOUT = 86400
 _VOLUME_OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]{3,9})-")
@@ -45,7 +45,7 @@ def restore_test(fleet: Fleet, options: RestoreOptions, agent_timeout: int) -> R
     )
 
 
-def _uses_by_backups_and_pools(facts: ClusterFacts) -> Iterator[tuple[int, str]]:
+def _uses_by_backups_and_pools(facts: Cluster) -> Iterator[tuple[int, str]]:
     for vmid, points in restore_points(facts).by_vmid.items():
         yield vmid, f"the backup {points[0].volid} exists"
     for node in facts.responding_nodes:
@@ -53,7 +53,7 @@ def _uses_by_backups_and_pools(facts: ClusterFacts) -> Iterator[tuple[int, str]]
             yield from ((vmid, f"the VMID is a member of pool {pool.name}") for vmid in pool.vmids)
 
 
-def _uses_by_volumes_and_jobs(facts: ClusterFacts) -> Iterator[tuple[int, str]]:
+def _uses_by_volumes_and_jobs(facts: Cluster) -> Iterator[tuple[int, str]]:
     """A storage that was not read is harmless: the node lists the target storage again, and frees nothing elsewhere."""
     for node in facts.responding_nodes:
         for job in node[BACKUP_JOBS].or_else(()):

@@ -14,9 +14,6 @@ from pvefleet.core.findings.guest_restore import VMID_IN_USE
 from pvefleet.core.findings.restore_tests import NO_NODE_FOR_TEST, TEMPLATES_NOT_TESTED, TEST_MAY_FILL_STORAGE
 from pvefleet.core.formatting import listed, size
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.room import ROOM
 from pvefleet.features.guests.backup.restore_tests import guest_identity, marker, recorded_tests
 from pvefleet.features.guests.needs import MIB, Needs
 from pvefleet.features.guests.placement.node_fit import can_start
@@ -28,9 +25,7 @@ from pvefleet.features.recovery.guest_restore.placement import Placer, needs_aft
 from pvefleet.features.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.features.recovery.guest_restore.vmid_rules import refused_vmid_finding, vmid_rules
 from pvefleet.features.recovery.sources.vmid_rules import VmidRules
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.membership import cluster_nodes
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.cluster import Cluster
 
 FIRST_SPARE_ID = 1_000_000
 """By default, Proxmox VE suggests only lower VMIDs for new guests."""
@@ -65,10 +60,10 @@ class TrialDecision:
     blocked: dict[int, Finding] = field(default_factory=dict)
 
 
-def decide_tests(facts: ClusterFacts, request: TrialRequest, accepted: Collection[str] = ()) -> TrialDecision:
+def decide_tests(facts: Cluster, request: TrialRequest, accepted: Collection[str] = ()) -> TrialDecision:
     """Return the decision. *accepted* risks are ``CODE:SUBJECT``, and remain among the findings."""
     storages, choice = _required_storages(facts, request), request.choice
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     decision = TrialDecision([], [*choice.unusable], {int(finding.subject): finding for finding in choice.unusable})
     templates, test_ids = [], set[int]()
     for backup in choice.backups:
@@ -111,13 +106,12 @@ def decide_tests(facts: ClusterFacts, request: TrialRequest, accepted: Collectio
     return decision
 
 
-def _required_storages(facts: ClusterFacts, request: TrialRequest) -> Mapping[str, Storage]:
+def _required_storages(facts: Cluster, request: TrialRequest) -> Mapping[str, Storage]:
     """Return the cluster's storages. Raise Refused if no test is possible, or the facts cannot tell."""
-    view, records, hint = replication_view(facts), recorded_tests(facts), TaskCall("cluster.status")
+    view, records, hint = facts.replication, recorded_tests(facts), TaskCall("cluster.status")
     if why := checks.why_cluster_is_not_ready(facts):
         raise Refused(f"cannot test a restore: {why}", hint=hint)
-    has_ha = any(node[GUEST_CONFIGS].ha.is_read for node in cluster_nodes(facts))
-    if not view.storages.is_read or view.file is None or records is None or not has_ha:
+    if not view.storages.is_read or view.file is None or records is None or not facts.ha_resources.is_read:
         unread = "the storages, replication jobs, HA resources or earlier tests"
         raise Refused(f"cannot test a restore: {unread} could not be read", hint=suggest(TaskCall("cluster.check")))
     for backup in request.choice.backups:
@@ -137,9 +131,7 @@ def _default_storage(backup: ChosenBackup) -> str:
     return target_storage(disks[0], "") if disks else backup.volid.partition(":")[0]
 
 
-def _spare_id(
-    facts: ClusterFacts, request: TrialRequest, vmid: int, taken: Collection[int]
-) -> tuple[int, Finding | None]:
+def _spare_id(facts: Cluster, request: TrialRequest, vmid: int, taken: Collection[int]) -> tuple[int, Finding | None]:
     """Return the VMID of ``--as``, or else an unused one that ends in the guest's own if possible."""
     as_id, used = request.options.as_id, dict(request.used_ids)
     first, rules = as_id or FIRST_SPARE_ID + vmid % FIRST_SPARE_ID, vmid_rules(facts) or VmidRules()
@@ -153,7 +145,7 @@ def _spare_id(
 
 
 def _choose_node(
-    facts: ClusterFacts,
+    facts: Cluster,
     backup: ChosenBackup,
     needs: Needs,
     candidates: list[str],
@@ -182,7 +174,7 @@ def _choose_node(
     return "", NO_NODE_FOR_TEST.finding(subject, f"{prefix}: {unfit[0]}", unfit[1:]) if unfit else unable[0]
 
 
-def _start_problems(facts: ClusterFacts, needs: Needs, name: str) -> Iterator[str]:
+def _start_problems(facts: Cluster, needs: Needs, name: str) -> Iterator[str]:
     node = target_node(facts, name)
     yield from filter(None, [can_start(needs, node).why])
     if needs.memory > node.memory:
@@ -190,11 +182,10 @@ def _start_problems(facts: ClusterFacts, needs: Needs, name: str) -> Iterator[st
         yield f"the test guest needs {size(needs.memory)} of memory, but {name} can spare only {spare}"
 
 
-def _space_problem(facts: ClusterFacts, backup: ChosenBackup, name: str, storage: str) -> str:
+def _space_problem(facts: Cluster, backup: ChosenBackup, name: str, storage: str) -> str:
     if not any(disk.is_allocated for disk in backup.disks):
         return ""
-    room = facts.node(name).get(ROOM)
-    row = next(row for row in (room.storages.or_else(()) if room else ()) if row.name == storage)
+    row = next(row for row in facts.node(name).storage_states.or_else(()) if row.name == storage)
     spare = max(0, int(1024 * (row.available - _STORAGE_RESERVE * row.total)))
     # A container without a size limit needs at least the size of its backup.
     needed = backup.config.allocated_bytes or backup.size
@@ -203,6 +194,6 @@ def _space_problem(facts: ClusterFacts, backup: ChosenBackup, name: str, storage
     return f"its disks need up to {size(needed)}, but storage {storage} on {name} can spare only {size(spare)}"
 
 
-def _memory_reserve(facts: ClusterFacts, name: str) -> int:
+def _memory_reserve(facts: Cluster, name: str) -> int:
     node = target_node(facts, name)
     return round(((node.machinery.free if node.machinery else 0) - node.memory) / MIB) * MIB

@@ -22,7 +22,6 @@ from pvefleet.facts.backup.trials import (
     TrialOutcome,
     TrialResult,
 )
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.detached import UNIT as TASK_UNIT
 from pvefleet.features.guest_power.checks import can_start_guests
@@ -31,6 +30,7 @@ from pvefleet.features.recovery.guest_restore.checks import is_online, is_owned_
 from pvefleet.features.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.features.recovery.guest_restore.trial_host_program import TrialState
 from pvefleet.features.recovery.guest_restore.trial_program import COMMAND_SECONDS, LOCK
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.detached_tasks import is_not_running, task_on
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
@@ -104,14 +104,14 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     return arm, test
 
 
-def result_of(facts: ClusterFacts, plan: TrialPlan) -> TrialResult | None:
+def result_of(facts: Cluster, plan: TrialPlan) -> TrialResult | None:
     """Return the newest result that this run has recorded for the guest, or None."""
     records = facts.node(plan.node)[RESTORE_TESTS].or_none
     results = records.results.get(plan.vmid, ()) if records else ()
     return next((result for result in reversed(results) if result.token == plan.token), None)
 
 
-def _was_read(facts: ClusterFacts, plan: TrialPlan) -> Verdict:
+def _was_read(facts: Cluster, plan: TrialPlan) -> Verdict:
     if not (online := is_online(facts, node=plan.node)).met:
         return replace(online, why=f"{online.why}; when it returns, its timer removes any test guest")
     seen = next((node.get(ACTIVE_RESTORE_TEST) for node in facts.nodes if node.name == plan.node), None)
@@ -120,12 +120,12 @@ def _was_read(facts: ClusterFacts, plan: TrialPlan) -> Verdict:
     return MET
 
 
-def _own_test(facts: ClusterFacts, plan: TrialPlan) -> ActiveTrial | None:
+def _own_test(facts: Cluster, plan: TrialPlan) -> ActiveTrial | None:
     test = facts.node(plan.node)[ACTIVE_RESTORE_TEST].or_none
     return test if test and (test.token, test.vmid) == (plan.token, plan.vmid) else None
 
 
-def _is_running(facts: ClusterFacts, node: str) -> bool:
+def _is_running(facts: Cluster, node: str) -> bool:
     task = task_on(facts, node=node, task=TASK)
     return task is not None and task.running
 
@@ -134,7 +134,7 @@ def _cleanup_failure(test: ActiveTrial, node: str) -> str:
     return f"test guest {test.test_id} on {node} has not been cleaned up: {test.problem}; its timer keeps trying"
 
 
-def node_is_idle(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+def node_is_idle(facts: Cluster, *, plan: TrialPlan) -> Verdict:
     """Check that the node has no other test, and no leftovers of an earlier attempt at this test."""
     if not (read := _was_read(facts, plan)).met:
         return read
@@ -149,12 +149,12 @@ def node_is_idle(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     return unmet(f"waiting until test guest {test.test_id} is removed from {plan.node}")
 
 
-def _no_test_runs_elsewhere(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+def _no_test_runs_elsewhere(facts: Cluster, *, plan: TrialPlan) -> Verdict:
     busy = [node.name for node in facts.responding_nodes if node.name != plan.node and _is_running(facts, node.name)]
     return unmet(f"waiting for the restore test on {busy[0]}") if busy else MET
 
 
-def is_armed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+def is_armed(facts: Cluster, *, plan: TrialPlan) -> Verdict:
     """Check that the timer guards a test that can start or is running, or that the test has passed."""
     result, test = result_of(facts, plan), _own_test(facts, plan)
     if result is not None and result.outcome is TrialOutcome.PASSED:
@@ -164,13 +164,13 @@ def is_armed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     return unmet(f"the cleanup timer is not armed on {plan.node}")
 
 
-def _is_still_armed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+def _is_still_armed(facts: Cluster, *, plan: TrialPlan) -> Verdict:
     """Like :func:`is_armed`. If a resumed run has waited for a test that then failed, give the reason for that."""
     armed, result = is_armed(facts, plan=plan), result_of(facts, plan)
     return unmet(result.reason) if not armed.met and result and _own_test(facts, plan) is None else armed
 
 
-def is_cleaned_up(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+def is_cleaned_up(facts: Cluster, *, plan: TrialPlan) -> Verdict:
     """Check that the node has finished with the test guest and has removed its timer."""
     if not (read := _was_read(facts, plan)).met:
         return read
@@ -179,7 +179,7 @@ def is_cleaned_up(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     return failed_permanently(_cleanup_failure(test, plan.node)) if test.problem else unmet(test.progress or "starting")
 
 
-def has_passed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+def has_passed(facts: Cluster, *, plan: TrialPlan) -> Verdict:
     """Check that the test has passed and has left nothing behind."""
     result, cleaned_up = result_of(facts, plan), is_cleaned_up(facts, plan=plan)
     if cleaned_up.met and result is not None and result.outcome is TrialOutcome.PASSED and not result.leftover:

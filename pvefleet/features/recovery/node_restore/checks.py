@@ -13,7 +13,6 @@ from pvefleet.core.findings.evidence import SIGN_OF_LIFE
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_name import node_name
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.recovery.backup.contents import DATABASE, Backup, HostFiles, describe_secrets
 from pvefleet.features.recovery.backup.withheld import WithheldFile
@@ -29,7 +28,9 @@ from pvefleet.features.recovery.node_restore.situation import (
     is_running_member,
     state_of,
 )
-from pvefleet.model.membership import in_no_cluster, membership
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.membership import in_no_cluster
+from pvefleet.model.node import ClusterNode
 
 _SETTINGS_FILE = re.compile(r"etc/pve/(?!priv/).*(?:\.cfg|\.conf|\.fw|\.cron|/config)")
 """Selects the omitted files that the plan names. The list on the node has all of them."""
@@ -96,20 +97,20 @@ def _why_foreign(situation: Situation, backup: Backup) -> str:
     return "" if is_same else f"the backup belongs to another cluster: it has {old}, but {source.name} has {own}"
 
 
-def _why_not_fresh(node: NodeFacts) -> str:
-    owned = node.guests_owned.or_none
+def _why_not_fresh(node: ClusterNode) -> str:
+    owned = node.known_guests.or_none
     if node.conf_running_file.or_none or node.conf_cluster_file.or_none:
         return "it is a member of a cluster"
     if owned is None or not in_no_cluster(node) or not node.fingerprint.authorities:
         return "its /etc/pve could not be read"
-    if owned.guests:
-        return f"it has {format_vmids([guest.vmid for guest in owned.guests])}"
+    if owned:
+        return f"it has {format_vmids([guest.vmid for guest in owned])}"
     return "it has the keys in the backup, so it is the old node"
 
 
-def membership_signs(facts: ClusterFacts, name: str) -> list[str]:
+def membership_signs(facts: Cluster, name: str) -> list[str]:
     """Return how other nodes see *name* in the cluster. A fresh host runs no corosync, so these are the old node's."""
-    members, pve_name = membership(facts), facts.node(name).pve_name
+    members, pve_name = facts.membership, facts.node(name).pve_name
     peer, signs = members.by_name(name), [f"{viewer}: corosync member" for viewer in members.seen_by(name)]
     for node in facts.responding_nodes:
         if node.name == name or peer is None:
@@ -157,7 +158,7 @@ def _cluster_findings(situation: Situation, stated_off: Collection[str]) -> Iter
         else:
             yield from _peer_findings(situation, peer, stated_off)
     for other in situation.facts.responding_nodes if situation.mode is Mode.REBUILD else ():
-        guests = other.guests_owned.value.guests if other.guests_owned.or_none else ()
+        guests = other.known_guests.or_else(())
         taken = [guest.vmid for guest in guests if guest.vmid in situation.owners]
         if taken and other is not situation.node and other.pve_name not in situation.peers:
             message = f"{other.name} has {format_vmids(taken)}, which the backup would restore a second time"
@@ -168,7 +169,7 @@ def _cluster_findings(situation: Situation, stated_off: Collection[str]) -> Iter
             yield kinds.MEMBER_UNACCOUNTED.finding(other.name, message, fix=fix)
 
 
-def _peer_findings(situation: Situation, peer: NodeFacts, stated_off: Collection[str]) -> Iterator[Finding]:
+def _peer_findings(situation: Situation, peer: ClusterNode, stated_off: Collection[str]) -> Iterator[Finding]:
     inputs, name = situation.inputs, peer.name
     if peer.error is None:
         if not is_empty_and_alone(peer):
@@ -203,7 +204,7 @@ def _peer_findings(situation: Situation, peer: NodeFacts, stated_off: Collection
         )
 
 
-def has_ssh_responded(node: NodeFacts) -> bool:
+def has_ssh_responded(node: ClusterNode) -> bool:
     """Check that something runs at the node's address, although the node could not be read."""
     return node.error is not None and (not isinstance(node.error, Unreachable) or node.error.reason in _SSH_RESPONDED)
 

@@ -7,20 +7,16 @@ from collections.abc import Collection, Sequence
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.types import is_local_zfs, type_of
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
 from pvefleet.facts.guests.replica_files import REPLICA_FILES
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.comparison import compare
 from pvefleet.features.guests.comparison.model import Comparison
 from pvefleet.features.guests.comparison.staleness import HOLDER, is_from_rebuild
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.membership import membership, quorate_nodes
-from pvefleet.model.names import node_names
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.target_only import Pool, describe_writes, pool_of, unavailable_for_guest
 from pvefleet.model.replicas.volumes import dataset_of, disk_volumes
 
@@ -32,16 +28,14 @@ def is_releasable(held: HeldGuest) -> bool:
     return held.by == HOLDER or held.released
 
 
-def disk_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, comparison: Comparison) -> str:
+def disk_problem(facts: Cluster, node: ClusterNode, vmid: int, comparison: Comparison) -> str:
     """Return why the guest of *node* must stay held, or an empty string. See also :func:`open_doubt`."""
     held = node[HELD_GUESTS].value.get(vmid)
     if held and held.site:
         return f"it is held for cluster {held.site}, which may be running it; guest.start checks that and releases it"
     if held and not is_releasable(held):
         return f"{held.by} has not released it, so its disks may be incomplete"
-    files = node[GUEST_CONFIGS].files.or_none
-    own = (file.conf for file in (files.files if files else ()) if (file.node, file.vmid) == (node.pve_name, vmid))
-    conf = next(own, None)
+    conf = node.own_configs.or_else({}).get(vmid)
     if conf is None:
         return f"its configuration could not be read on {node.name}"
     if lock := conf.get("lock"):
@@ -50,7 +44,7 @@ def disk_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, comparison: Co
     return next(filter(None, problems), "") or next((found.description for found in comparison.of(vmid)), "")
 
 
-def open_doubt(facts: ClusterFacts, vmid: int, comparison: Comparison, accepted: Collection[str]) -> str:
+def open_doubt(facts: Cluster, vmid: int, comparison: Comparison, accepted: Collection[str]) -> str:
     """Return what may hide newer data of the guest, unless its subject is *accepted*.
 
     Only a configuration from a backup depends on that. A running cluster knows where its guests' disks are.
@@ -59,9 +53,9 @@ def open_doubt(facts: ClusterFacts, vmid: int, comparison: Comparison, accepted:
     return next((doubt.reason for doubt in doubts if doubt.subject not in accepted), "")
 
 
-def are_all_lost(facts: ClusterFacts, guest: Guest) -> bool:
+def are_all_lost(facts: Cluster, guest: Guest) -> bool:
     """Check that the storages of the guest's node are available, and have none of the guest's disks."""
-    node, storages = facts.responding_node(guest.node), replication_view(facts).storages.value
+    node, storages = facts.responding_node(guest.node), facts.storages.value
     visible = node[HELD_VOLUMES].or_none if node else None
     volumes = [volume for volume in disk_volumes(guest.conf) if not volume.startswith("/")] if guest.conf else []
 
@@ -72,7 +66,7 @@ def are_all_lost(facts: ClusterFacts, guest: Guest) -> bool:
     return bool(volumes) and all(map(is_lost, volumes)) and not unavailable_for_guest(facts, guest.node, guest.vmid)
 
 
-def _volume_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, volume: str) -> str:
+def _volume_problem(facts: Cluster, node: ClusterNode, vmid: int, volume: str) -> str:
     visible, config = node[HELD_VOLUMES].or_none, node[REPLICATION_CONFIG]
     if visible is None or not config.storages.is_read or not config.jobs.is_read:
         return f"the storages of {node.name} could not be read"
@@ -99,7 +93,7 @@ def _mount_caveat(storage: Storage) -> str:
 
 
 def _replica_problem(
-    facts: ClusterFacts, node: NodeFacts, dataset: str, targets: Sequence[str], storage_nodes: Collection[str]
+    facts: Cluster, node: ClusterNode, dataset: str, targets: Sequence[str], storage_nodes: Collection[str]
 ) -> str:
     """Compare a ZFS volume with its copies. The guest may have moved to another node after the backup was made."""
     own = pool_of(facts, node.name)
@@ -109,15 +103,15 @@ def _replica_problem(
     was_replicated = any(snapshot.name.startswith("__replicate_") for snapshot in snapshots)
     if not (targets or was_replicated):
         return ""
-    members = {member.name: member for member in quorate_nodes(facts)}
-    names = node_names(facts)
+    members = {member.name: member for member in facts.quorate_nodes}
+    names = facts.names
     receivers = [names.in_inventory(name) for name in targets]
-    required = receivers or [peer.name for peer in membership(facts).peers]
+    required = receivers or [peer.name for peer in facts.membership.peers]
     has_copy = False
     for name in sorted({*required, *members} - {node.name}):
         pool = pool_of(facts, name) if name in members else None
         if pool is None:
-            has_no_zfs = name in members and members[name][ZFS].datasets.kind is ProblemKind.ABSENT
+            has_no_zfs = name in members and members[name].lacks_zfs
             if name in receivers or (name in required and not has_no_zfs):
                 return f"the copy on {name} cannot be compared yet"
         elif unavailable := pool.unavailable((dataset,)):

@@ -11,9 +11,7 @@ from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.features.guests.comparison.model import Difference
 from pvefleet.features.guests.comparison.staleness import holds_rebuilt_guests, is_from_rebuild
 from pvefleet.features.guests.comparison.unconfigured import owed_without_config
@@ -36,11 +34,11 @@ from pvefleet.features.recovery.node_restore.situation import (
     state_of,
 )
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import guests_by_vmid
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.target_only import pool_of, unavailable_for_guest
 
 
-def identity_of(node: NodeFacts) -> str:
+def identity_of(node: ClusterNode) -> str:
     """Return a text that changes with the corosync.conf or the authkey of a member."""
     file = node.conf_cluster_file.or_none
     return f"{file.digest if file else ''}:{node.fingerprint.authkey}"
@@ -67,7 +65,7 @@ def _held(situation: Situation) -> Mapping[int, HeldGuest]:
     return {vmid: held for vmid, held in recorded.items() if vmid not in ended_holds(situation.facts)}
 
 
-def _members_afterwards(situation: Situation) -> dict[str, NodeFacts]:
+def _members_afterwards(situation: Situation) -> dict[str, ClusterNode]:
     """Return the responding nodes that share the node's /etc/pve after the run, by their name in the cluster."""
     status = situation.source.quorum.or_none if situation.source else None
     nodeids = {member.nodeid for member in status.members} if status else set()
@@ -200,10 +198,10 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Accept
 
 def _missed_starts(situation: Situation, guests: Sequence[PlacedGuest]) -> Iterator[tuple[int, str]]:
     """Yield the stopped ``onboot`` guests that neither HA nor the boot will start after their release."""
-    held, known = _held(situation), guests_by_vmid(situation.facts)
+    held, known = _held(situation), situation.facts.guests_by_vmid
     for guest in filter(None, (known.get(placed.vmid) for placed in guests)):
         hold = held.get(guest.vmid)
-        if guest.conf is None or guest.is_template or guest.ha_managed or guest.state is GuestState.RUNNING:
+        if guest.conf is None or guest.is_template or guest.ha_managed.is_yes or guest.state is GuestState.RUNNING:
             continue
         if hold.onboot if hold else needs_from_config(guest.vmid, guest.type, guest.conf, {}).onboot:
             yield guest.vmid, f"hold-{hold.since}" if hold else ""
@@ -238,7 +236,7 @@ def _stopped_backups(held: Mapping[int, HeldGuest]) -> tuple[str, ...]:
     return tuple(sorted({job for guest in guests for job in guest.disabled_backup_jobs}))
 
 
-def _jobs_to_disable(situation: Situation, restored: Sequence[NodeFacts]) -> tuple[str, ...]:
+def _jobs_to_disable(situation: Situation, restored: Sequence[ClusterNode]) -> tuple[str, ...]:
     """Return the enabled jobs that replicate to a *restored* node on which the guest's old disks may have survived.
 
     Any of these guests may have moved to that node after the backup was made, and been recovered elsewhere later.
@@ -246,7 +244,7 @@ def _jobs_to_disable(situation: Situation, restored: Sequence[NodeFacts]) -> tup
     source, targets = situation.source, {node.pve_name: node for node in restored}
     if source is None or not targets:
         return ()
-    jobs = source[REPLICATION_CONFIG].jobs.or_none
+    jobs = source.replication_jobs.or_none
     if jobs is None:
         raise Refused(
             f"the replication jobs could not be read on {source.name}", hint=suggest(TaskCall("cluster.check"))
@@ -261,7 +259,7 @@ def _jobs_to_disable(situation: Situation, restored: Sequence[NodeFacts]) -> tup
     )
 
 
-def _may_have_disks(situation: Situation, node: NodeFacts, vmid: int) -> bool:
+def _may_have_disks(situation: Situation, node: ClusterNode, vmid: int) -> bool:
     if node is situation.node and situation.is_fresh and _pools(situation):
         return True
     pool = pool_of(situation.facts, node.name)

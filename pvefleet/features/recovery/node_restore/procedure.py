@@ -22,7 +22,6 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.backup.node_restore import DIRECTORY, RESTORE_STATE
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -48,6 +47,7 @@ from pvefleet.features.recovery.node_restore.planning import (
 from pvefleet.features.recovery.node_restore.premise import RestorePremise, payload
 from pvefleet.features.recovery.node_restore.situation import Inputs, Mode, Situation, state_of
 from pvefleet.features.recovery.node_restore.steps import STAGE_STEP, RestoreSteps, guest_lane, record_steps
+from pvefleet.model.cluster import Cluster
 
 _READS: Reads = disks.READS | standby.READS | {RESTORE_STATE, NETWORK, TASKS, HA}
 _DOUBT_CODES = (DATA_NOT_COMPARED, STANDBY_NOT_CHECKED)
@@ -120,7 +120,7 @@ class RestoreNode(Procedure[RestorePremise]):
     def confirmation(self, premise: RestorePremise | None) -> Confirmation:  # noqa: ARG002
         return Confirmation(f"restore {self.node}" if self.backup else "")
 
-    def situation(self, facts: ClusterFacts) -> Situation:
+    def situation(self, facts: Cluster) -> Situation:
         """Return what *facts* mean for this restore."""
         situation = Situation(facts, self.node, self.inputs, nics=self.nics, keep_network=self.keep_network)
         if situation.is_fresh and not self.backup:
@@ -132,7 +132,7 @@ class RestoreNode(Procedure[RestorePremise]):
             raise Refused(f"cannot restore {self.node}: {unread}", hint=suggest(TaskCall("cluster.check")))
         return situation
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+    def findings(self, facts: Cluster) -> Iterator[Finding]:
         situation = self.situation(facts)
         added = guests_to_add(situation, self.guests) if self.backup else ()
         if self.backup:
@@ -167,7 +167,7 @@ class RestoreNode(Procedure[RestorePremise]):
             frozenset(int(subject) for code, _, subject in risks if code == GUEST_OPTIONS_MISSING),
         )
 
-    def premise(self, facts: ClusterFacts) -> RestorePremise:
+    def premise(self, facts: Cluster) -> RestorePremise:
         situation = self.situation(facts)
         premise = build_premise(situation, self.guests, self._accepted)
         if premise.mode is not Mode.FINISH or premise.added or premise.finishing or premise.guests:
@@ -202,7 +202,7 @@ class RestoreNode(Procedure[RestorePremise]):
         for job in premise.jobs:
             yield replication_jobs.enable_lane(self.node, job)
 
-    def impact(self, premise: RestorePremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: RestorePremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         lines = []
         if premise.mode is Mode.REBUILD:
             lines.append(f"all of /etc/pve returns to its state of {self.backup}; later changes are lost")
@@ -250,10 +250,10 @@ class RestoreNode(Procedure[RestorePremise]):
             yield pvefleet_step("run", again, condition="If quorum returns in another way")
 
 
-def _guest_advice(premise: RestorePremise, facts: ClusterFacts, name: str) -> Iterator[NextStep]:
+def _guest_advice(premise: RestorePremise, facts: Cluster, name: str) -> Iterator[NextStep]:
     """Yield what to do about the replication jobs and the guests that the restore has disabled or held."""
     node = facts.node(name)
-    config, held = node[REPLICATION_CONFIG].jobs.or_none, node[HELD_GUESTS].or_none
+    config, held = node.replication_jobs.or_none, node[HELD_GUESTS].or_none
     enabled = {job.id for job in config.jobs if not job.disabled} if config else set()
     if disabled := [job for job in premise.jobs if job not in enabled]:
         yield pvefleet_step(

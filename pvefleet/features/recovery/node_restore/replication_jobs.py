@@ -10,14 +10,13 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep
 from pvefleet.engine.targets import guests_of_jobs
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.backup import hold
 from pvefleet.features.guests.owed import held_guests
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
-from pvefleet.model.replicas.jobs import replication_view
 from pvefleet.model.replicas.target_only import target_only_data, unavailable_for_guest
 from pvefleet.model.verdict import MET, Verdict, unmet
 
@@ -25,17 +24,17 @@ COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS,
 _TIMEOUT = 30.0
 
 
-def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled: bool) -> Verdict:
+def have_state(facts: Cluster, *, node: str, jobs: Sequence[str], disabled: bool) -> Verdict:
     """Check that *node* shows all these jobs as disabled, or all as enabled."""
-    config = facts.node(node)[REPLICATION_CONFIG].jobs.value
+    config = facts.node(node).replication_jobs.value
     others = [job.id for job in config.jobs if job.id in jobs and job.disabled != disabled]
     state = "enabled" if disabled else "disabled"
     return unmet(f"replication job {listed(others)} is still {state}") if others else MET
 
 
-def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
+def is_safe_to_enable(facts: Cluster, *, job: str) -> Verdict:
     """Check that a run of *job* would destroy nothing on its target. *facts* must hold COMPARISON_READS."""
-    view, held = replication_view(facts), held_guests(facts).or_none
+    view, held = facts.replication, held_guests(facts).or_none
     entry = view.jobs_by_id.get(job)
     if entry is None or held is None:
         return unmet("the job or the held guests could not be read")
@@ -50,7 +49,7 @@ def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
     return unmet(f"{target} has data of guest {vmid} that {source} lacks") if unreplicated else MET
 
 
-def _stays_disabled(facts: ClusterFacts, *, job: str) -> Verdict:
+def _stays_disabled(facts: Cluster, *, job: str) -> Verdict:
     verdict = is_safe_to_enable(facts, job=job)
     return Verdict(not verdict.met, verdict.why)
 

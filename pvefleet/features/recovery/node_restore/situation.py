@@ -17,7 +17,6 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.node_restore import HELD_VOLUMES, RESTORE_STATE, RestoreState
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -29,7 +28,9 @@ from pvefleet.features.guests.comparison.model import Archives, Comparison
 from pvefleet.features.recovery.backup.contents import Backup, BackupFile, HostFiles
 from pvefleet.features.recovery.node_restore.cluster_files import guest_configs
 from pvefleet.features.recovery.node_restore.network import NetworkPlan, network_files, plan_network
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import in_no_cluster, own_conf
+from pvefleet.model.node import ClusterNode
 
 
 class Mode(StrEnum):
@@ -65,24 +66,24 @@ class Inputs:
     archives: Archives = field(default_factory=dict, repr=False)
 
 
-def state_of(node: NodeFacts) -> RestoreState | None:
+def state_of(node: ClusterNode) -> RestoreState | None:
     """Return the progress of a restore on *node*, or None if it is unknown."""
     return node[RESTORE_STATE].or_none
 
 
-def is_empty_and_alone(node: NodeFacts) -> bool:
+def is_empty_and_alone(node: ClusterNode) -> bool:
     """Check that *node* is known to be in no cluster and to have no guests."""
-    owned = node.guests_owned.or_none
-    return node.responded and in_no_cluster(node) and owned is not None and not owned.guests
+    owned = node.known_guests.or_none
+    return node.responded and in_no_cluster(node) and owned is not None and not owned
 
 
-def awaits_quorum(node: NodeFacts) -> bool:
+def awaits_quorum(node: ClusterNode) -> bool:
     """Check that *node* was restored, but that its guest services are still inhibited."""
     state = state_of(node)
     return state is not None and bool({"joining", "joined"} & state.stages) and "finished" not in state.stages
 
 
-def interfaces_of(node: NodeFacts) -> tuple[Interface, ...]:
+def interfaces_of(node: ClusterNode) -> tuple[Interface, ...]:
     """Return the network interfaces of *node*; none if they were not read."""
     return node[NETWORK].interfaces.value
 
@@ -98,7 +99,7 @@ def ip_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(str(address) for address in found if not address.is_loopback))
 
 
-def addresses_on(node: NodeFacts) -> tuple[str, ...]:
+def addresses_on(node: ClusterNode) -> tuple[str, ...]:
     """Return the IP addresses that *node* has now."""
     return ip_addresses(address.address for interface in interfaces_of(node) for address in interface.addresses)
 
@@ -107,7 +108,7 @@ class Situation:
     """The answers that the pre-checks and the premise share. Raises Refused if the node could not be read."""
 
     def __init__(
-        self, facts: ClusterFacts, name: str, inputs: Inputs, *, nics: Mapping[str, str], keep_network: bool
+        self, facts: Cluster, name: str, inputs: Inputs, *, nics: Mapping[str, str], keep_network: bool
     ) -> None:
         self.facts, self.inputs, self.backup = facts, inputs, inputs.backup
         self.node = facts.node(name)
@@ -149,14 +150,14 @@ class Situation:
         stages = self.state.stages
         if "joining" in stages:
             # The operator may have completed the restore by hand since.
-            owned = self.node.guests_owned.or_none
-            return owned is None or not owned.guests or bool(self.state.origin)
+            owned = self.node.known_guests.or_none
+            return owned is None or not owned or bool(self.state.origin)
         own_ca = self.node.fingerprint.authorities[:1]
         is_old_node = self.backup is not None and set(own_ca) & set(self.backup.fingerprint.authorities)
         return is_empty_and_alone(self.node) and bool(own_ca) and "standalone" not in stages and not is_old_node
 
     @cached_property
-    def members(self) -> tuple[NodeFacts, ...]:
+    def members(self) -> tuple[ClusterNode, ...]:
         """The other responding nodes that have this cluster's configuration, the most authoritative first."""
         found = [
             (node, file.conf)
@@ -192,7 +193,7 @@ class Situation:
         return Mode.HOST_ONLY if live and self.backup_conf else Mode.REBUILD
 
     @cached_property
-    def source(self) -> NodeFacts | None:
+    def source(self) -> ClusterNode | None:
         """The running node whose /etc/pve the restored node has or will have; None if that comes from the backup."""
         return None if self.mode is Mode.REBUILD else self.node if self.mode is Mode.FINISH else self.members[0]
 
@@ -210,7 +211,7 @@ class Situation:
         return ip_addresses(address for entry in entries for _, address in entry.addresses)
 
     @cached_property
-    def peers(self) -> Mapping[str, NodeFacts | None]:
+    def peers(self) -> Mapping[str, ClusterNode | None]:
         """The nodes that may have a newer /etc/pve, by their name in the cluster; None if hosts.toml lacks the node.
 
         There are none if the node joins a quorate partition. An unreachable node that the backup does not list may have
@@ -229,7 +230,7 @@ class Situation:
         return {name: by_name.get(name) for name in names if name not in known}
 
     @cached_property
-    def unreachable_peers(self) -> tuple[NodeFacts, ...]:
+    def unreachable_peers(self) -> tuple[ClusterNode, ...]:
         """The peers that must be confirmed off."""
         return tuple(peer for peer in self.peers.values() if peer and not peer.responded)
 
@@ -263,12 +264,12 @@ class Situation:
         if self.source is None:
             paths = guest_configs(self.backup.pve_files if self.backup else {})
             return {vmid: (path.split("/")[1], "lxc" if "/lxc/" in path else "qemu") for vmid, path in paths.items()}
-        owned = self.source.guests_owned.or_none
+        owned = self.source.known_guests.or_none
         if owned is None:
             raise Refused(
                 f"the list of guests could not be read on {self.source.name}", hint=suggest(TaskCall("cluster.status"))
             )
-        return {guest.vmid: (guest.node, guest.type) for guest in owned.guests}
+        return {guest.vmid: (guest.node, guest.type) for guest in owned}
 
     @cached_property
     def comparison(self) -> Comparison:
@@ -299,6 +300,6 @@ class Situation:
         return own + (status.total_votes if status else 0) > total // 2
 
 
-def is_running_member(node: NodeFacts) -> bool:
+def is_running_member(node: ClusterNode) -> bool:
     """Check that corosync and pmxcfs respond on *node*, so that it can pass its /etc/pve on."""
     return node.quorum.is_read and node.conf_cluster_file.is_read

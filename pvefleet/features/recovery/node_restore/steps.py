@@ -14,7 +14,6 @@ from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Revert, Step
 from pvefleet.facts.backup.node_restore import DIRECTORY, RESTORE_STATE
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import NETWORK
@@ -42,8 +41,8 @@ from pvefleet.features.recovery.node_restore.situation import (
     is_empty_and_alone,
     state_of,
 )
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
-from pvefleet.model.membership import membership
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 
@@ -61,7 +60,7 @@ _READS = frozenset({RESTORE_STATE, TASKS})
 _SHORT_TIMEOUT, _LONG_TIMEOUT = 30.0, 300.0
 
 
-def has_stage(facts: ClusterFacts, *, node: str, stages: Sequence[str], attempt: str = "") -> Verdict:
+def has_stage(facts: Cluster, *, node: str, stages: Sequence[str], attempt: str = "") -> Verdict:
     """Check that *node* has recorded one of *stages*; for this *attempt*, if it is given."""
     state = state_of(facts.node(node))
     if state is None:
@@ -70,7 +69,7 @@ def has_stage(facts: ClusterFacts, *, node: str, stages: Sequence[str], attempt:
     return MET if is_complete else unmet(f"{node} has not completed this step")
 
 
-def is_staged(facts: ClusterFacts, *, node: str, attempt: str, wanted: bool = True) -> Verdict:
+def is_staged(facts: Cluster, *, node: str, attempt: str, wanted: bool = True) -> Verdict:
     """Check that the files of this attempt are on *node* or, unless *wanted*, that they are not."""
     state = state_of(facts.node(node))
     if state is None:
@@ -81,19 +80,19 @@ def is_staged(facts: ClusterFacts, *, node: str, attempt: str, wanted: bool = Tr
     )
 
 
-def _has_backup(_facts: ClusterFacts) -> Verdict:
+def _has_backup(_facts: Cluster) -> Verdict:
     return failed_permanently(
         f"the backup was not copied to the node yet; run {PROGRAM} run.clean, then node.restore again"
     )
 
 
-def is_old_node_absent(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_old_node_absent(facts: Cluster, *, node: str) -> Verdict:
     """Check that no member sees the old node."""
     signs = membership_signs(facts, node)
     return failed_permanently(f"the old {node} shows a sign of life: {signs[0]}") if signs else MET
 
 
-def is_source_unchanged(facts: ClusterFacts, *, source: str, fingerprint: str) -> Verdict:
+def is_source_unchanged(facts: Cluster, *, source: str, fingerprint: str) -> Verdict:
     """Check that the member still runs with the corosync.conf and authkey that the node gets."""
     member = facts.node(source)
     if not member.quorum.is_read or not member.conf_cluster_file.is_read:
@@ -105,7 +104,7 @@ def is_source_unchanged(facts: ClusterFacts, *, source: str, fingerprint: str) -
     return MET
 
 
-def is_no_member_left(facts: ClusterFacts, *, peers: Sequence[str], must_respond: Sequence[str]) -> Verdict:
+def is_no_member_left(facts: Cluster, *, peers: Sequence[str], must_respond: Sequence[str]) -> Verdict:
     """Check that every other node is still a fresh installation, or still silent if it was confirmed off."""
     for peer in (facts.node(name) for name in peers):
         if peer.responded and not is_empty_and_alone(peer):
@@ -115,7 +114,7 @@ def is_no_member_left(facts: ClusterFacts, *, peers: Sequence[str], must_respond
     return MET
 
 
-def has_addresses(facts: ClusterFacts, *, node: str, addresses: Sequence[str]) -> Verdict:
+def has_addresses(facts: Cluster, *, node: str, addresses: Sequence[str]) -> Verdict:
     """Check that the network configuration is in effect."""
     host = facts.node(node)
     state = state_of(host)
@@ -128,27 +127,26 @@ def has_addresses(facts: ClusterFacts, *, node: str, addresses: Sequence[str]) -
     return unmet(f"{node} does not have the address {listed(missing)}; {hint}") if missing else MET
 
 
-def is_running_with_cluster(facts: ClusterFacts, *, node: str, source: str, is_clustered: bool) -> Verdict:
+def is_running_with_cluster(facts: Cluster, *, node: str, source: str, is_clustered: bool) -> Verdict:
     """Check that pmxcfs runs on *node* and, if it joins *source*, that it has adopted that member's /etc/pve."""
     host = facts.node(node)
-    if not host.guests_owned.is_read or (is_clustered and not host.quorum.is_read):
+    if not host.known_guests.is_read or (is_clustered and not host.quorum.is_read):
         return unmet(f"pmxcfs or corosync is not running on {node} yet")
     if not source:
         return MET
-    if source not in membership(facts).seen_by(node):
+    if source not in facts.membership.seen_by(node):
         return unmet(f"{source} does not see {node} as a corosync member")
     has_synced = host.fingerprint == facts.node(source).fingerprint
     return MET if has_synced else unmet(f"{node} has not received /etc/pve from {source} yet")
 
 
-def has_guests(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+def has_guests(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that these guests exist, on whichever node."""
-    owned = facts.node(node).guests_owned.or_none
-    missing = sorted(set(vmids) - {guest.vmid for guest in (owned.guests if owned else ())})
+    missing = sorted(set(vmids) - {guest.vmid for guest in facts.node(node).known_guests.or_else(())})
     return unmet(f"the cluster does not have {format_vmids(missing)}") if missing else MET
 
 
-def are_disks_verified(facts: ClusterFacts, *, guest: PlacedGuest, accepted_doubts: Collection[str] = ()) -> Verdict:
+def are_disks_verified(facts: Cluster, *, guest: PlacedGuest, accepted_doubts: Collection[str] = ()) -> Verdict:
     """Check that the guest may be released."""
     comparison = compare_with_config(facts)
     problem = disks.disk_problem(facts, facts.node(guest.node), guest.vmid, comparison)
@@ -156,7 +154,7 @@ def are_disks_verified(facts: ClusterFacts, *, guest: PlacedGuest, accepted_doub
     return unmet(problem) if problem else MET
 
 
-def _stays_held(facts: ClusterFacts, *, guest: PlacedGuest, verified: Check) -> Verdict:
+def _stays_held(facts: Cluster, *, guest: PlacedGuest, verified: Check) -> Verdict:
     held = facts.node(guest.node)[HELD_GUESTS].or_none
     if held is not None and guest.vmid not in held:
         return Verdict(True, "it is not held")
@@ -376,7 +374,7 @@ class RestoreSteps:
         )
 
 
-def _has_succeeded_or_was_completed(facts: ClusterFacts, *, task: Check, result: tuple[Check, ...]) -> Verdict:
+def _has_succeeded_or_was_completed(facts: Cluster, *, task: Check, result: tuple[Check, ...]) -> Verdict:
     """Check *task*, but ignore its failure once the operator has brought about the *result*."""
     verdict = task(facts)
     return MET if verdict.final and first_unmet(result, facts).met else verdict

@@ -20,7 +20,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node_restore import DISKS_NOT_VERIFIED
 from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison.advice import NOT_DESTROYED, move_config
 from pvefleet.features.guests.comparison.findings import data_finding, discrepancy_findings, doubt_findings
@@ -29,12 +28,11 @@ from pvefleet.features.guests.comparison.staleness import awaits_verification, i
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.start_checks import missing_options, missing_options_finding
 from pvefleet.features.recovery.node_restore import disks
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.inventory import guests_by_vmid
-from pvefleet.model.membership import quorate_nodes
 
 
-def held_guest_finding(facts: ClusterFacts, comparison: Comparison, vmid: int, problem: str) -> Finding:
+def held_guest_finding(facts: Cluster, comparison: Comparison, vmid: int, problem: str) -> Finding:
     """Return the finding for a guest that stays held because of *problem*."""
     evidence = [found.description for found in comparison.of(vmid) if found.description != problem]
     finding = DISKS_NOT_VERIFIED.finding(str(vmid), f"guest {vmid} stays held: {problem}", evidence)
@@ -45,22 +43,22 @@ def held_guest_finding(facts: ClusterFacts, comparison: Comparison, vmid: int, p
     return finding.with_advice(fix) if fix else finding
 
 
-def unconfigured_findings(facts: ClusterFacts, comparison: Comparison) -> list[Finding]:
+def unconfigured_findings(facts: Cluster, comparison: Comparison) -> list[Finding]:
     """Return a finding for each VMID that has volumes or backups, but has lost its configuration."""
-    guests = guests_by_vmid(facts)
+    guests = facts.guests_by_vmid
     findings = (data_finding(facts, comparison, vmid) for vmid in comparison.by_vmid if vmid not in guests)
     return list(filter(None, findings))
 
 
-def unread_findings(facts: ClusterFacts, comparison: Comparison) -> Iterator[Finding]:
+def unread_findings(facts: Cluster, comparison: Comparison) -> Iterator[Finding]:
     """Yield a risk that can be accepted for each node, storage or standby that could not be compared."""
     yield from doubt_findings(comparison.doubts)
     yield from standby.unread_findings(facts)
 
 
-def _fix_for_guest(facts: ClusterFacts, comparison: Comparison, vmid: int) -> Fix:
+def _fix_for_guest(facts: Cluster, comparison: Comparison, vmid: int) -> Fix:
     """Return the way to the guest's newest data; no steps if only the operator can judge its disks."""
-    guest, instances = guests_by_vmid(facts).get(vmid), comparison.instances.get(vmid, ())
+    guest, instances = facts.guests_by_vmid.get(vmid), comparison.instances.get(vmid, ())
     members = [instance.node for instance in instances if not instance.is_outside]
     if guest and is_from_rebuild(facts, vmid) and len(instances) == len(members) == 1 and guest.node not in members:
         # The guest has migrated since the backup, and has kept running.
@@ -71,7 +69,7 @@ def _fix_for_guest(facts: ClusterFacts, comparison: Comparison, vmid: int) -> Fi
     return _fix_for_lost_disks(facts, comparison, guest) if guest and disks.are_all_lost(facts, guest) else ()
 
 
-def _fix_for_lost_disks(facts: ClusterFacts, comparison: Comparison, guest: Guest) -> Fix:
+def _fix_for_lost_disks(facts: Cluster, comparison: Comparison, guest: Guest) -> Fix:
     vmid, backups = guest.vmid, listed_backups(facts)
     taken = next((point.taken for point in backups.by_vmid.get(vmid, ()) if point.is_usable), 0)
     replica = max(comparison.volumes.get(vmid, ()), key=lambda volume: volume.replicated_at, default=None)
@@ -88,25 +86,25 @@ def _fix_for_lost_disks(facts: ClusterFacts, comparison: Comparison, guest: Gues
     )
 
 
-def _restore_step(facts: ClusterFacts, vmids: Collection[int]) -> NextStep:
+def _restore_step(facts: Cluster, vmids: Collection[int]) -> NextStep:
     command = TaskCall("guest.restore", selector_for(vmids), "--held")
     return _unless_destroyed(facts, vmids, pvefleet_step("Restore from the newest backup", command))
 
 
-def _unless_destroyed(facts: ClusterFacts, vmids: Collection[int], step: NextStep) -> NextStep:
+def _unless_destroyed(facts: Cluster, vmids: Collection[int], step: NextStep) -> NextStep:
     if not any(is_from_rebuild(facts, vmid) for vmid in vmids):
         return step
     return replace(step, text=step.text[0].lower() + step.text[1:], condition=NOT_DESTROYED)
 
 
-def first_action(facts: ClusterFacts, comparison: Comparison, *, node: str, accepted: Collection[str]) -> Fix:
+def first_action(facts: Cluster, comparison: Comparison, *, node: str, accepted: Collection[str]) -> Fix:
     """Return what to do after *node* has no guest left to release; no steps if nothing remains on any node.
 
     Every node orders the held guests alike, so that the advice never goes back and forth. Whatever needs no decision
     comes first, and a guest without a configuration before the others.
     """
-    members = {member.name: member for member in quorate_nodes(facts) or facts.responding_nodes}
-    holds, guests = held_guests(facts).value, guests_by_vmid(facts)
+    members = {member.name: member for member in facts.quorate_nodes or facts.responding_nodes}
+    holds, guests = held_guests(facts).value, facts.guests_by_vmid
     held = [
         guest
         for vmid, hold in sorted(holds.items())

@@ -10,7 +10,6 @@ from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.engine.journal import Entry
 from pvefleet.facts.agent.boot_records import TASKS_AFTER_RECENT_BOOT
-from pvefleet.facts.cluster import assemble
 from pvefleet.facts.database.contents import DATABASE
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -21,6 +20,7 @@ from pvefleet.features.agent.alerts.stopped_runbooks import RunbookCopy, stopped
 from pvefleet.features.corosync.compare import compare_report
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.reports import status_report
+from pvefleet.model.cluster import reconcile
 from tests.core.findings.cases.case import Case, Fault
 from tests.core.findings.cases.common import check_findings, open_run, pve02_answers, set_on_pve02, three_nodes
 from tests.support.in_memory.node import NOW, WorldNode
@@ -40,7 +40,7 @@ def incomplete_recording_findings(world: World) -> Sequence[Finding]:
     (node, *others), omitted = (poll := world.poll()).outcomes, getattr(world, "not_kept", ())
     kept = {name: answer for name, answer in node.value.answers.by_name.items() if name not in omitted}
     reading = replace(node.value, answers=replace(node.value.answers, by_name=kept, missing=NOT_KEPT))
-    return status_report(assemble(replace(poll, outcomes=(replace(node, value=reading), *others)))).findings
+    return status_report(reconcile(replace(poll, outcomes=(replace(node, value=reading), *others)))).findings
 
 
 def status_findings_with_internal_error(world: World) -> Sequence[Finding]:

@@ -14,7 +14,6 @@ import pytest
 from pvefleet.core.report import ClusterReport
 from pvefleet.engine import planning
 from pvefleet.engine.reports.runs import PlanReport
-from pvefleet.facts.cluster import assemble
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -33,6 +32,7 @@ from pvefleet.features.migration.ha_migrate import MigrateGuest
 from pvefleet.features.migration.migrate_and_failback import Migrate
 from pvefleet.features.runbooks import drill
 from pvefleet.features.runbooks.drill_report import DrillMethod
+from pvefleet.model.cluster import reconcile
 from tests.support.drain_stage import make_empty_world, with_storages
 from tests.support.in_memory.world import World
 
@@ -263,7 +263,7 @@ def test_a_recording_without_the_newer_sources_replays_with_unknown_answers() ->
         for source in ("room-qemu", "room-files", "room-host-paths"):
             outcome.value.answers.by_name.pop(source, None)  # type: ignore[attr-defined]
 
-    report = simulate_scenario(assemble(poll), Scenario(lost=("pve02",)))
+    report = simulate_scenario(reconcile(poll), Scenario(lost=("pve02",)))
 
     assert [finding.code for finding in report.findings] == [UNKNOWN_CODE]
     assert "could not read the files of storage local" in report.guests[0].unknown[0]

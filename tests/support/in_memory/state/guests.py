@@ -15,11 +15,11 @@ from lab.pve.guest_config import GuestConfig
 from pvefleet.core.node import Outcome
 from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts import follow_up_poll
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import marks as guest_marks
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
+from pvefleet.model.cluster import Cluster, reconcile
 from tests.support.in_memory.node import NOW, STARTALL, Answer, WorldNode
 from tests.support.in_memory.state.machine_states import machine_states_answer
 
@@ -192,11 +192,11 @@ class Guests:
         own = ((vmid, text) for (owner, _, vmid), text in self.copy_of(name).confs.items() if owner == name)
         return [vmid for vmid, text in own if guest_config.parse(text).options.get("onboot") == "1"]
 
-    def guest_facts(self, *sections: Section, here: str = "", states: bool = True, second: bool = True) -> ClusterFacts:
+    def guest_facts(self, *sections: Section, here: str = "", states: bool = True, second: bool = True) -> Cluster:
         """Collect the guest facts as pvefleet does. With *second*, a follow-up poll reads missing configurations."""
         wanted = [GUEST_CONFIGS, *([GUESTS] if states else []), *sections]
         poll = self.poll(*wanted, here=here)
-        facts = cluster_facts.assemble(poll)
+        facts = reconcile(poll)
 
         def ask(name: str, question: cluster_facts.FactsScript) -> Outcome[cluster_facts.NodeReading]:
             self.polled_again.append(name)
@@ -206,7 +206,7 @@ class Guests:
             )
 
         complete = follow_up_poll.with_missing_configs(poll, facts, ask) if second else poll
-        return cluster_facts.assemble(complete)
+        return reconcile(complete)
 
     def reads_all_configs(self, name: str) -> bool:
         """Check whether the node reads all configurations, as the two members with the lowest IDs in its view do."""
